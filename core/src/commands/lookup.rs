@@ -10,10 +10,8 @@ use super::{
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 
-const INDEX_SIZE: usize = 512;
-const EMPTY: u16 = u16::MAX;
-/// Beside the position of a subcommand.
-const IS_SUBCOMMAND: u16 = 0x8000;
+const INDEX_BITS: u32 = 10;
+const INDEX_SIZE: usize = 1 << INDEX_BITS;
 /// Longest name of a command.
 const NAME_BYTES_MAX: usize = 32;
 /// What a script is told, other than clients.
@@ -25,63 +23,83 @@ pub(crate) const UNKNOWN_IN_SCRIPT: ReplyError =
 /// Bytes of arguments that the error for an unknown command repeats.
 const SHOWN_BYTES_MAX: usize = 128;
 
-const fn step(hash: u32, byte: u8) -> u32 {
-    (hash ^ byte.to_ascii_uppercase() as u32).wrapping_mul(0x0100_0193)
+/// A command in the index.
+#[derive(Clone, Copy)]
+struct Indexed {
+    code: u64,
+    spec: &'static CommandSpec,
+    group: Group,
+    is_subcommand: bool,
+    /// Its name has eight letters at the most and nothing else: no other word of its length has this code.
+    is_exact: bool,
 }
 
-/// Positions in the families: high byte the family (and whether it is a subcommand), low byte the command.
-const INDEX: [u16; INDEX_SIZE] = {
-    let mut index = [EMPTY; INDEX_SIZE];
-    let mut family = 0;
-    while family < FAMILIES.len() {
-        let commands = FAMILIES[family].commands;
-        let mut at = 0;
-        while at < commands.len() {
-            let name = commands[at].name.as_bytes();
-            let (mut hash, mut byte, mut marks) = (0x811c_9dc5, 0, 0);
-            while byte < name.len() {
-                if name[byte] == b'|' {
-                    marks = IS_SUBCOMMAND;
-                }
-                hash = step(hash, name[byte]);
-                byte += 1;
+/// A name as a number, without the bit that tells the case of a letter.
+const fn code_of(mut name: &[u8]) -> u64 {
+    let mut code = 0_u64;
+    while let [byte, rest @ ..] = name {
+        (code, name) = (code.rotate_left(8) ^ *byte as u64, rest);
+    }
+    code & !0x2020_2020_2020_2020
+}
+
+/// Where the search for a code begins (Fibonacci hashing).
+const fn place_of(code: u64) -> usize {
+    (code.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - INDEX_BITS)) as usize
+}
+
+static INDEX: [Option<Indexed>; INDEX_SIZE] = {
+    let mut index = [None; INDEX_SIZE];
+    let mut families = FAMILIES;
+    while let [family, later @ ..] = families {
+        let mut commands = family.commands;
+        while let [spec, later @ ..] = commands {
+            let mut name = spec.name.as_bytes();
+            let code = code_of(name);
+            let (mut is_subcommand, mut is_exact) = (false, name.len() <= size_of::<u64>());
+            while let [byte, rest @ ..] = name {
+                is_subcommand |= *byte == b'|';
+                is_exact &= byte.is_ascii_alphabetic();
+                name = rest;
             }
-            let mut place = hash as usize % INDEX_SIZE;
-            while index[place] != EMPTY {
+            let mut place = place_of(code);
+            while index[place].is_some() {
                 place = (place + 1) % INDEX_SIZE;
             }
-            index[place] = ((family << 8) | at) as u16 | marks;
-            at += 1;
+            index[place] =
+                Some(Indexed { code, spec, group: family.group, is_subcommand, is_exact });
+            commands = later;
         }
-        family += 1;
+        families = later;
     }
     index
 };
 
 /// The command of a name; a subcommand's is `CONTAINER|SUBCOMMAND`. Case does not matter.
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
-    found(name).map(|(_, spec, _)| spec)
+    found(name).map(|found| found.spec)
 }
 
 /// The group of a command.
 pub fn group_of(name: &str) -> Option<Group> {
-    found(name.as_bytes()).map(|(group, ..)| group)
+    found(name.as_bytes()).map(|found| found.group)
 }
 
-/// A command with its group, and whether it is a subcommand.
 #[inline]
-fn found(name: &[u8]) -> Option<(Group, &'static CommandSpec, bool)> {
+fn found(name: &[u8]) -> Option<&'static Indexed> {
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
-    let hash = name.iter().fold(0x811c_9dc5, |hash, byte| step(hash, *byte));
-    let mut place = hash as usize % INDEX_SIZE;
+    let code = code_of(name);
+    let mut place = place_of(code);
     loop {
-        let found = INDEX.get(place).copied().filter(|found| *found != EMPTY)?;
-        let family = FAMILIES.get(usize::from((found & !IS_SUBCOMMAND) >> 8))?;
-        let spec = family.commands.get(usize::from(found & 0xFF))?;
-        if spec.name.as_bytes().eq_ignore_ascii_case(name) {
-            return Some((family.group, spec, found & IS_SUBCOMMAND != 0));
+        let found = INDEX.get(place)?.as_ref()?;
+        let own = found.spec.name.as_bytes();
+        if found.code == code
+            && own.len() == name.len()
+            && (found.is_exact || own.eq_ignore_ascii_case(name))
+        {
+            return Some(found);
         }
         place = (place + 1) % INDEX_SIZE;
     }
@@ -103,7 +121,7 @@ pub fn resolve(argv: &[&[u8]]) -> Result<&'static CommandSpec> {
 
 /// The command that the first word names by itself, its arity checked; none if it names none, or a container.
 pub fn named(argv: &[&[u8]]) -> Option<Result<&'static CommandSpec>> {
-    let (_, spec, is_subcommand) = found(argv.first()?)?;
+    let Indexed { spec, is_subcommand, .. } = *found(argv.first()?)?;
     if is_subcommand {
         return None;
     }
@@ -142,14 +160,13 @@ fn is_known(argv: &[&[u8]]) -> bool {
 }
 
 fn subcommand(name: &[u8], argv: &[&[u8]]) -> Result<&'static CommandSpec> {
-    let prefix = [name, b"|"].concat();
-    if !is_container(name) {
-        return Err(unknown_command(argv));
-    }
-    let Some(sub) = argv.get(1) else {
-        return Err(wrong_arity(&String::from_utf8_lossy(name)));
-    };
-    lookup(&[&prefix, *sub].concat()).ok_or_else(|| unknown_subcommand(name, sub))
+    let sub = argv.get(1);
+    let found = sub.and_then(|sub| lookup(&[name, b"|", sub].concat()));
+    found.ok_or_else(|| match sub {
+        _ if !is_container(name) => unknown_command(argv),
+        None => wrong_arity(&String::from_utf8_lossy(name)),
+        Some(sub) => unknown_subcommand(name, sub),
+    })
 }
 
 /// Whether there are subcommands of this command.
@@ -158,10 +175,10 @@ pub(crate) fn is_container(name: &[u8]) -> bool {
 }
 
 /// Whether `spec_name` is a subcommand of the container `name`.
+#[inline]
 pub fn is_container_of(spec_name: &str, name: &[u8]) -> bool {
-    spec_name
-        .split_once('|')
-        .is_some_and(|(container, _)| container.as_bytes().eq_ignore_ascii_case(name))
+    let parts = spec_name.as_bytes().split_at_checked(name.len());
+    matches!(parts, Some((container, [b'|', ..])) if container.eq_ignore_ascii_case(name))
 }
 
 /// Checks a number of words.
@@ -381,6 +398,31 @@ mod tests {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let spec = lookup(b"SORT").expect("it is in the table");
             assert_eq!(keys_of(spec, &words).expect("it has keys"), keys, "{line}");
+        }
+    }
+
+    /// Whatever byte of a name is another one, or is put in front, the index answers as a walk over the table does.
+    #[test]
+    fn the_index_forgives_case_and_nothing_else() {
+        let names: Vec<_> = FAMILIES.iter().flat_map(|it| it.commands).map(|it| it.name).collect();
+        let check = |word: &[u8]| {
+            let walked = names.iter().find(|name| name.as_bytes().eq_ignore_ascii_case(word));
+            assert_eq!(lookup(word).map(|spec| spec.name), walked.copied(), "{word:?}");
+        };
+        for name in names.iter().map(|name| name.as_bytes()) {
+            check(name);
+            check(&[b"\0", name].concat());
+            check(&[b" ", name].concat());
+            for bit in 0..8 * name.len() {
+                let mut word = name.to_vec();
+                word[bit / 8] ^= 1 << (bit % 8);
+                check(&word);
+            }
+            if name.len() > 8 {
+                let mut word = name.to_vec();
+                word.swap(0, 8); // the code stays
+                check(&word);
+            }
         }
     }
 }

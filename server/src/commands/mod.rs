@@ -333,11 +333,8 @@ fn find_local(argv: &[&[u8]]) -> Option<Result<&'static CommandSpec<LocalHandler
         return Some(Err(wrong_arity(&String::from_utf8_lossy(name))));
     };
     let fits = |spec: &&CommandSpec<LocalHandler>| {
-        let parts = spec.name.split_once('|');
-        parts.is_some_and(|(container, own)| {
-            container.as_bytes().eq_ignore_ascii_case(name)
-                && own.as_bytes().eq_ignore_ascii_case(sub)
-        })
+        let own = spec.name.as_bytes().get(name.len() + 1..).unwrap_or_default();
+        is_container_of(spec.name, name) && own.eq_ignore_ascii_case(sub)
     };
     Some(match all().find(fits) {
         Some(spec) => check_arity(spec.name, spec.arity, argv.len()).map(|()| spec),
