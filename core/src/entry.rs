@@ -204,19 +204,19 @@ impl<'a> Call<'a> {
     /// What is the first key of nearly all commands: the word behind its name or, where a script is called, behind the number of keys.
     pub(crate) fn likely_key(&self) -> Option<&'a [u8]> {
         let mut rest = self.arguments;
-        let (name, second) = (rest.bytes().ok()?, rest.bytes().ok()?);
+        let (name, second) = (rest.word()?, rest.word()?);
         if name.get(..4).is_none_or(|start| !start.eq_ignore_ascii_case(b"EVAL")) {
             return Some(second);
         }
-        rest.bytes().ok()?;
-        rest.bytes().ok()
+        rest.word()?;
+        rest.word()
     }
 
     /// Puts the words of the call, its name first, into `argv`.
     pub fn argv_into(&self, argv: &mut Vec<&'a [u8]>) {
         argv.clear();
         let mut rest = self.arguments;
-        while let Ok(word) = rest.bytes() {
+        while let Some(word) = rest.word() {
             argv.push(word);
         }
     }
@@ -525,10 +525,13 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], EntryError> {
-        let (head, rest) = self.rest.split_at_checked(count).ok_or(EntryError::Truncated)?;
+    /// A length, and so many bytes. Without a reason where there are none: to carry one along costs more than the rest.
+    #[inline]
+    fn word(&mut self) -> Option<&'a [u8]> {
+        let (length, rest) = self.rest.split_first_chunk()?;
+        let (word, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         self.rest = rest;
-        Ok(head)
+        Some(word)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], EntryError> {
@@ -550,8 +553,7 @@ impl<'a> Reader<'a> {
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], EntryError> {
-        let length = self.u32()?;
-        self.take(usize::try_from(length).map_err(|_| EntryError::Truncated)?)
+        self.word().ok_or(EntryError::Truncated)
     }
 
     /// All that is left, as text.
@@ -577,6 +579,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline]
     fn call(&mut self) -> Result<Call<'a>, EntryError> {
         let db = self.db()?;
         let count = self.u32()?;
@@ -585,7 +588,9 @@ impl<'a> Reader<'a> {
         }
         let start = self.rest;
         for _ in 0..count {
-            self.bytes()?;
+            if self.word().is_none() {
+                return Err(EntryError::Truncated);
+            }
         }
         let used = start.len() - self.rest.len();
         Ok(Call { db, arguments: Reader { rest: &start[..used] } })
@@ -621,23 +626,19 @@ impl<'a> Reader<'a> {
         Ok(Transaction { watches, watch_count, calls, call_count })
     }
 
+    /// Inlined, so that who only checks builds nothing.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // measured: docs/performance.md
     fn request(&mut self, is_checked: bool) -> Result<Request<'a>, EntryError> {
         let mut body = Reader { rest: self.bytes()? };
-        let kind = body.u8()?;
-        if kind != 4 {
-            return body.plain_request(kind, is_checked);
+        let (mut kind, mut by) = (body.u8()?, None);
+        if kind == 4 {
+            by = Some(By { user: body.bytes()?, renamed: Renamed(body.bytes()?) });
+            let own = Reader { rest: body.bytes()? };
+            body.end()?;
+            body = own;
+            kind = body.u8()?;
         }
-        let by = By { user: body.bytes()?, renamed: Renamed(body.bytes()?) };
-        let mut own = Reader { rest: body.bytes()? };
-        body.end()?;
-        let kind = own.u8()?;
-        own.plain_request(kind, is_checked).map(|request| Request { by: Some(by), ..request })
-    }
-
-    /// What stands behind its kind, and nothing after it.
-    #[inline]
-    fn plain_request(mut self, kind: u8, is_checked: bool) -> Result<Request<'a>, EntryError> {
-        let body = &mut self;
         let (client, latest) = (body.u64()?, UnixMillis(body.u64()?));
         let what = match kind {
             1 if is_checked => Body::Command(body.whole_call()?),
@@ -655,7 +656,7 @@ impl<'a> Reader<'a> {
             other => return Err(EntryError::UnknownRequest(other)),
         };
         body.end()?;
-        Ok(Request { by: None, client, latest, body: what })
+        Ok(Request { by, client, latest, body: what })
     }
 
     /// The settings of a bootstrap, and its users.
@@ -770,7 +771,11 @@ pub fn decode_op(bytes: &[u8]) -> Result<Op<'_>, EntryError> {
 
 /// Whether every request of a batch can be decoded.
 pub fn check_batch(bytes: &[u8]) -> Result<(), EntryError> {
-    decode_batch(bytes).try_for_each(|request| request.map(drop))
+    let mut reader = Reader { rest: bytes };
+    while !reader.rest.is_empty() {
+        reader.request(false)?;
+    }
+    Ok(())
 }
 
 /// The requests of a batch.

@@ -87,10 +87,21 @@ fn all(replies: &[Reply<'_>], mark: u8, protocol: Protocol, out: &mut Vec<u8>) {
     replies.iter().for_each(|reply| encode(reply, protocol, out));
 }
 
+#[inline]
 fn head(out: &mut Vec<u8>, mark: u8, value: i64) {
-    out.push(mark);
-    push_int(out, value);
-    out.extend_from_slice(b"\r\n");
+    let digit = |value: i64| b'0' + value as u8;
+    // Most are short, and what has a known length is not copied byte by byte.
+    match value {
+        0..10 => out.extend_from_slice(&[mark, digit(value), b'\r', b'\n']),
+        10..100 => {
+            out.extend_from_slice(&[mark, digit(value / 10), digit(value % 10), b'\r', b'\n'])
+        }
+        _ => {
+            out.push(mark);
+            push_int(out, value);
+            out.extend_from_slice(b"\r\n");
+        }
+    }
 }
 
 fn line(out: &mut Vec<u8>, mark: u8, text: &[u8]) {
