@@ -182,6 +182,8 @@ pub(crate) struct Line {
     /// When it was last found to have.
     active_at: Duration,
     waker: Option<Waker>,
+    /// It was woken and has not run since: to do so for each reply of a pipeline would cost an atomic operation each.
+    is_woken: bool,
 }
 
 impl Client {
@@ -378,6 +380,9 @@ impl Line {
 
     /// The same when it is answered; asked once.
     pub(crate) fn keeps_reads(&mut self, ticket: u64) -> bool {
+        if self.kept.is_empty() {
+            return false;
+        }
         let place = self.kept.iter().position(|kept| *kept >= ticket);
         let is_kept = place.is_some_and(|place| self.kept.get(place) == Some(&ticket));
         self.kept.drain(..place.unwrap_or(0) + usize::from(is_kept)); // others before it were given up
@@ -631,7 +636,7 @@ impl Line {
 
     /// Remembers whom to wake when output can leave or input may be run again.
     pub(crate) fn sleep(&mut self, waker: &Waker) {
-        self.active = true;
+        (self.active, self.is_woken) = (true, false);
         match &mut self.waker {
             Some(old) => old.clone_from(waker),
             none => *none = Some(waker.clone()),
@@ -640,7 +645,9 @@ impl Line {
 
     /// Wakes the connection's task.
     pub(crate) fn wake(&mut self) {
-        if let Some(waker) = &self.waker {
+        if let Some(waker) = &self.waker
+            && !std::mem::replace(&mut self.is_woken, true)
+        {
             waker.wake_by_ref();
         }
     }

@@ -44,6 +44,8 @@ pub(crate) struct Replies<'a, C> {
     pub(crate) stirred: &'a mut Vec<Rc<Client>>,
     pub(crate) executed: &'a mut Vec<Executed>,
     pub(crate) clients: &'a BTreeMap<u64, Rc<Client>>,
+    /// Whose command has run last: those of a pipeline follow on each other.
+    pub(crate) last_client: Option<&'a Rc<Client>>,
     pub(crate) limits: OutputLimits,
     pub(crate) clock: &'a C,
     pub(crate) activity: &'a mut Activity,
@@ -138,7 +140,9 @@ impl<C: Clock> Sink for Replies<'_, C> {
         if let Some(error) = ran.error {
             self.activity.commands.note_error(error);
         }
-        let Some(client) = self.clients.get(&ran.client) else { return };
+        let same = self.last_client.filter(|client| client.id == ran.client);
+        self.last_client = same.or_else(|| self.clients.get(&ran.client));
+        let Some(client) = self.last_client else { return };
         let command = Running { name: ran.spec.name, flags: ran.spec.flags };
         let (argv, db, has_failed) = (ran.argv, ran.db, ran.error.is_some());
         let took = self.now.saturating_sub(began);

@@ -541,6 +541,7 @@ impl<C: Clock> Shell<C> {
             stirred: &mut self.stirred,
             executed: &mut self.executed,
             clients: &self.clients,
+            last_client: None,
             limits: self.config.output_limits,
             clock: &self.clock,
             activity: &mut self.activity,
