@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Steadfast beside another server, in one run: they take turns on one core, and the load is on the other.
 
-    compare.py STEADFAST LOAD PEER [SUITE ..] [--rounds N] [--units N] [--bytes N] [--commands NAME ..]
+    compare.py STEADFAST LOAD PEER [SUITE ..] [--rounds N] [--units N] [--bytes N] [--commands NAME ..] [--shapes CLIENTSxPIPELINE ..]
 
 LOAD is `cargo build --release --example load`, PEER the path of a redis-server or valkey-server. Suites:
 
@@ -14,16 +14,21 @@ LOAD is `cargo build --release --example load`, PEER the path of a redis-server 
     equal       milliseconds at the same load of both, reads and writes that come when they are due (`--example open_loop` beside LOAD)
     flat        what a GET costs with ten million keys, against a hundred thousand
     connections ten thousand of them: resident bytes of each that is idle, and what a GET costs
+    profile     where the time of both goes with a sync a second: the kernel's part, and the dearest functions (needs perf; only if named)
 
-Prints medians and ratios, Steadfast's to the peer's, with the lowest and the highest of all rounds. CPU time for a request, of all threads,
-is what to trust; rates and times are this machine's at this moment. `null` is a server that says OK to whatever comes; where both sync before
+Prints medians, and the ratio of Steadfast's figure to the peer's: the median of the rounds' ratios, with its 95 % confidence interval (of
+fewer than six rounds there is none: the lowest and the highest stand there). CPU time for a request, of all threads, is what to trust; rates
+and times are this machine's at this moment. `null` is Steadfast's GET against a server that says OK to whatever comes; where both sync before
 each answer, what a sync of the disk takes stands above."""
 
 import argparse
+import itertools
 import json
+import math
 import os
 import re
 import resource
+import socket
 import statistics
 import subprocess
 import sys
@@ -114,12 +119,12 @@ DATA_SETS = {
 class Server:
     """On the first core, in a directory of its own."""
 
-    def __init__(self, words, directory):
+    def __init__(self, words, directory, is_ready=answers):
         self.port, self.directory = free_port(), directory
         os.makedirs(directory, exist_ok=True)
         self.words = [word.format(port=self.port, directory=directory) for word in words]
         self.begin()
-        wait_until("it answers", lambda: answers(self.port))
+        wait_until("it answers", lambda: is_ready(self.port))
 
     def begin(self):
         words = ["taskset", "-c", "0", *self.words]
@@ -168,12 +173,20 @@ def in_turns(arguments, both, measure):
     return found
 
 
+def confidence_interval(figures):
+    """Where their median lies with 95 %, whatever their distribution: by the sign test, which ranks alone decide."""
+    figures, count, outside = sorted(figures), len(figures), 0
+    while 2 * sum(math.comb(count, below) for below in range(outside + 2)) <= 0.05 * 2**count:
+        outside += 1
+    return figures[outside], figures[-1 - outside]
+
+
 def told(found, figure, digits=2):
-    """Both medians, and the ratio with its range."""
+    """Both medians, and the ratio with its confidence interval."""
     medians = {name: statistics.median(row[figure] for row in rows) for name, rows in found.items()}
-    ratios = sorted(one[figure] / other[figure] for one, other in zip(found["steadfast"], found["peer"]) if other[figure])
+    ratios = [one[figure] / other[figure] for one, other in zip(found["steadfast"], found["peer"]) if other[figure]]
     whole = f"{medians['steadfast']:.{digits}f} to {medians['peer']:.{digits}f}"
-    return f"{whole}, {medians['steadfast'] / medians['peer']:.2f} ({ratios[0]:.2f}-{ratios[-1]:.2f})" if ratios else whole
+    return "{}, {:.2f} ({:.2f}-{:.2f})".format(whole, statistics.median(ratios), *confidence_interval(ratios)) if ratios else whole
 
 
 def prepare(server, name, arguments, units):
@@ -202,36 +215,65 @@ def sync_time(top):
     return statistics.median(took)
 
 
+def listens(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def workload(arguments, server, name, shape, is_prepared=False):
+    """Prepares a server for it; answers what then runs it, and answers its figures."""
+    units = arguments.units * (4 if shape[1] > 1 else 1)
+    command = COMMANDS[name] if is_prepared else prepare(server, name, arguments, units)
+    more = {"release": ["--fill"], "mixed": ["--zipf"]}.get(name, [])
+    keys = units if name == "release" else KEYS  # each lock is there once
+    return lambda: load(arguments, server, command, units, "--connections", shape[0], "--pipeline", shape[1], *more, keys=keys)
+
+
 def commands(arguments, top, fsync, names=None):
     if fsync == "always":
         print(f"a sync of the disk: {sync_time(top):.3f} ms (median)")
     both = servers(arguments, top, fsync)
-    port = free_port()
-    null = subprocess.Popen(["taskset", "-c", "0", arguments.load, "--null", str(port)])
-    print(f"{'':7} {'clients':>7}  {'CPU us':34} {'a second':40} {'p50 ms':34} p99 ms")
+    null = Server([arguments.load, "--null", "{port}"], top, listens)
+    print(f"{'':9} {'clients':>7}  {'CPU us':34} {'a second':40} {'p50 ms':34} {'p99 ms':34} p99.9 ms")
+
+    def row(title, pair, name, shape):
+        found = in_turns(arguments, pair, lambda server: workload(arguments, server, name, shape, server is null)())
+        times = " ".join(f"{told(found, figure, 3):34}" for figure in ("p50", "p99", "p999"))
+        print(f"{title:9} {shape[0]:4}x{shape[1]:<2}  {told(found, 'cpu'):34} {told(found, 'rate', 0):40} {times}", flush=True)
+
     try:
-        for connections, pipeline in SHAPES:
-            shape = ("--connections", connections, "--pipeline", pipeline)
-            units = arguments.units * (4 if pipeline > 1 else 1)
+        for shape in arguments.shapes:
             for name in names or arguments.commands:
-                if name in ("queue", "mixed") and pipeline > 1:
-                    continue
-
-                def measure(server, name=name, units=units, shape=shape):
-                    command = prepare(server, name, arguments, units)
-                    if name == "release":  # each lock is there once
-                        return load(arguments, server, command, units, *shape, "--fill", keys=units)
-                    return load(arguments, server, command, units, *shape, *(["--zipf"] if name == "mixed" else []))
-
-                found = in_turns(arguments, both, measure)
-                row = [f"{told(found, 'cpu'):34}", f"{told(found, 'rate', 0):40}", f"{told(found, 'p50', 3):34}", told(found, "p99", 3)]
-                print(f"{name:7} {connections:4}x{pipeline:<2}  {' '.join(row)}", flush=True)
-            limit = type("Null", (), {"port": port, "cpu": lambda _: time.clock_gettime(((~null.pid) << 3) | 2)})()
-            figures = load(arguments, limit, COMMANDS["GET"], units, *shape)
-            print(f"null    {connections:4}x{pipeline:<2}  {figures['cpu']:.2f} {'':29}{figures['rate']:.0f}", flush=True)
+                if name not in ("queue", "mixed") or shape[1] == 1:
+                    row(name, both, name, shape)
+            row("null", both | {"peer": null}, "GET", shape)
     finally:
-        null.kill()
-        null.wait()
+        for server in (null, *both.values()):
+            server.end()
+
+
+def shares(recorded, by):
+    """Percent of all samples by `dso` or by `symbol`, the largest first."""
+    report = subprocess.run(["perf", "report", "--input", recorded, "--stdio", "--sort", by], check=True, capture_output=True, text=True).stdout
+    return {name: float(share) for share, name in re.findall(r"^ *([\d.]+)% +(\S.*?)(?:  .*)?$", report, re.MULTILINE)}
+
+
+def profile(arguments, top):
+    both, recorded = servers(arguments, top, "everysec"), f"{top}/perf.data"
+    try:
+        for shape, name, (which, server) in itertools.product(arguments.shapes, arguments.commands, both.items()):
+            run = workload(arguments, server, name, shape)
+            # `cat` runs once perf records, and perf ends with it.
+            words = ["perf", "record", "--quiet", "--no-buildid", "--output", recorded, "--pid", str(server.process.pid), "--", "cat"]
+            with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as perf:
+                perf.stdin.write(b"\n")
+                perf.stdout.readline()
+                cpu = run()["cpu"]
+            kernel = shares(recorded, "dso").get("[kernel.kallsyms]", 0)
+            print(f"{name} {shape[0]}x{shape[1]}, {which}: {cpu:.2f} us, {kernel:.0f} % of it in the kernel", flush=True)
+            for symbol, share in itertools.islice(shares(recorded, "symbol").items(), 8):
+                print(f"    {share:4.1f} % {symbol}")
+    finally:
         for server in both.values():
             server.end()
 
@@ -341,6 +383,7 @@ SUITES = {
     "equal": equal,
     "flat": flat,
     "connections": connections,
+    "profile": profile,
 }
 
 
@@ -348,11 +391,12 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for name in ("steadfast", "load", "peer"):
         parser.add_argument(name, type=os.path.abspath)
-    parser.add_argument("suites", nargs="*", metavar="SUITE", default=list(SUITES))
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("suites", nargs="*", metavar="SUITE", default=[suite for suite in SUITES if suite != "profile"])
+    parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--units", type=int, default=100_000)
     parser.add_argument("--bytes", type=int, default=64, help="of a value")
-    parser.add_argument("--commands", nargs="+", choices=list(COMMANDS), default=list(COMMANDS))
+    parser.add_argument("--commands", nargs="+", choices=list(COMMANDS | TYPE_COMMANDS), default=list(COMMANDS))
+    parser.add_argument("--shapes", nargs="+", type=lambda shape: tuple(map(int, shape.split("x"))), default=SHAPES)
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="steadfast-compare-") as top:
         for suite in arguments.suites:

@@ -119,7 +119,7 @@ impl Messages {
                 };
                 self.line.extend_from_slice(&bytes[..end]);
                 bytes = &bytes[end + 1..];
-                let line = std::mem::take(&mut self.line);
+                let line = &self.line;
                 let length =
                     || Ok::<i64, Box<dyn Error>>(std::str::from_utf8(&line[1..])?.trim().parse()?);
                 self.parts = self.parts.max(1);
@@ -132,6 +132,7 @@ impl Messages {
                     Some(b'+' | b':') => {}
                     _ => return Err("this is no RESP".into()),
                 }
+                self.line.clear();
                 if self.bytes > 0 {
                     continue;
                 }
@@ -163,16 +164,20 @@ impl Connection {
     /// Reads all that is there, and notes what each unit took that has all its replies.
     fn receive(&mut self, bytes: &mut [u8], replies: u64, took: &mut Vec<Duration>) -> Outcome<()> {
         loop {
-            match self.stream.read(bytes) {
+            let count = match self.stream.read(bytes) {
                 Ok(0) => return Err("the server closed a connection".into()),
-                Ok(count) => self.replies += self.messages.count(&bytes[..count])?,
+                Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error.into()),
-            }
+            };
+            self.replies += self.messages.count(&bytes[..count])?;
             let now = Instant::now();
             while self.replies >= replies {
                 self.replies -= replies;
                 took.push(now - self.sent.pop_front().ok_or("a reply too many")?);
+            }
+            if self.sent.is_empty() {
+                return Ok(()); // to ask for more would make the load slower than the servers
             }
         }
     }
