@@ -1,6 +1,7 @@
 //! How commands reach the state: `View` for reads, `Txn` for writes. Handlers see nothing else.
 
 mod functions;
+mod prefetching;
 mod scripting;
 mod streams;
 mod subscribing;

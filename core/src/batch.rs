@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use crate::acl::Origin;
 use crate::canary::{Canary, is_planted};
 use crate::entry::{self, Body, EntryError, Parcel, Request};
-use crate::keyspace::{APPROACHED_AT_ONCE, Approached};
+use crate::keyspace::{Intent, PREFETCHED_KEYS_MAX};
 use crate::machine::{Handled, Outcome, Sink, StateMachine};
 use crate::rng::Rng;
 use crate::script::Surroundings;
@@ -83,25 +83,29 @@ impl StateMachine {
             }
         }
         sink.begins();
-        let mut requests = entry::decode_checked_batch(batch).flatten().zip(0_u32..);
+        let mut requests = entry::decode_checked_batch(batch);
+        let (mut next, mut positions) = (Vec::with_capacity(PREFETCHED_KEYS_MAX), 0_u32..);
         loop {
-            let next: Vec<_> = requests.by_ref().take(APPROACHED_AT_ONCE).collect();
+            next.clear();
+            while next.len() < PREFETCHED_KEYS_MAX
+                && let Some(Ok(request)) = requests.next()
+            {
+                next.push(request);
+            }
             if next.is_empty() {
                 break;
             }
-            let keys = self.keyspace.approach(next.iter().map(|(request, _)| request));
-            for ((request, position), key) in next.iter().zip(keys) {
-                self.keyspace.arrive(key);
-                let source = source(request, *position);
+            self.keyspace.prefetch(Intent::Write, next.iter().filter_map(likely_key));
+            for (request, position) in next.iter().zip(&mut positions) {
+                let source = source(request, position);
                 let origin = Origin::of(request, rng.next(), wants, source);
                 let handled = self.request(request, origin, &mut argv, surroundings, sink);
                 let handled = Some(handled).filter(|_| wants);
-                self.tell_outcome((sequence, *position), request, handled, sink);
+                self.tell_outcome((sequence, position), request, handled, sink);
                 self.serve_waiters(rng, surroundings, sink);
                 self.deliver(sink);
             }
         }
-        self.keyspace.arrive(Approached::default());
     }
 
     /// Tells what became of a request, if that is wanted, and delivers its messages.
@@ -123,4 +127,14 @@ impl StateMachine {
         }
         self.deliver(sink);
     }
+}
+
+/// What a request probably looks up first, and in which database.
+fn likely_key<'e>(request: &Request<'e>) -> Option<(usize, &'e [u8])> {
+    let call = match &request.body {
+        Body::Command(call) => *call,
+        Body::Transaction(transaction) => transaction.calls().next()?,
+        Body::Unblock { .. } => return None,
+    };
+    Some((usize::from(call.db), call.likely_key()?))
 }

@@ -43,6 +43,7 @@ pub(crate) fn facts_term(scratch: &mut Vec<u8>, item: ItemRef<'_>) -> u128 {
 }
 
 /// The terms of the chunks of a long value that hold the bytes `from..to`; none for a short one.
+#[inline]
 pub(crate) fn chunk_terms(key: &[u8], value: &[u8], from: usize, to: usize) -> u128 {
     let to = to.min(value.len());
     if value.len() <= WHOLE_BYTES_MAX || from >= to {

@@ -25,6 +25,10 @@ pub(crate) struct Deadlines {
     fields: BTreeSet<(u64, Box<[u8]>)>,
 }
 
+fn next_field_due(item: &ItemRef<'_>) -> Option<u64> {
+    item.record.value.as_timed().and_then(Timed::next_due)
+}
+
 impl Deadlines {
     pub(crate) fn add(&mut self, deadline: Deadline) {
         if deadline.at != NEVER {
@@ -61,9 +65,18 @@ impl Deadlines {
 
     /// The next deadline of a field of this item, if it has any, counts from now on, or no more.
     pub(crate) fn count_fields(&mut self, item: ItemRef<'_>, counts: bool) {
-        if let Some(at) = item.record.value.as_timed().and_then(Timed::next_due) {
+        if let Some(at) = next_field_due(&item) {
             let entry = (at, item.key.into());
             let _ = if counts { self.fields.insert(entry) } else { self.fields.remove(&entry) };
+        }
+    }
+
+    /// An item gets other contents.
+    #[inline]
+    pub(crate) fn exchange_fields(&mut self, old: &ItemRef<'_>, new: &ItemRef<'_>) {
+        if next_field_due(old) != next_field_due(new) {
+            self.count_fields(*old, false);
+            self.count_fields(*new, true);
         }
     }
 

@@ -130,10 +130,15 @@ impl Heap {
         self.segments.len() - 1
     }
 
+    /// What stands at a place that there is, and behind it, to be changed.
+    pub(crate) fn at_mut(&mut self, place: u64) -> &mut [u8] {
+        let (number, offset) = number_and_offset(place);
+        &mut self.segments[number].bytes[offset..]
+    }
+
     /// Puts other bytes in the place of as many.
     pub(crate) fn overwrite(&mut self, place: u64, bytes: &[u8]) {
-        let (number, offset) = number_and_offset(place);
-        self.segments[number].bytes[offset..offset + bytes.len()].copy_from_slice(bytes);
+        self.at_mut(place)[..bytes.len()].copy_from_slice(bytes);
     }
 
     /// Nobody needs the `length` bytes any more that stand here.

@@ -1,10 +1,11 @@
 //! The databases: 16 of 16,384 slots each. Every change goes through here, keeps digest, deadlines, counts and memory
 //! estimate in step, and leaves its exact inverse in the undo list. Knows nothing of commands.
 
-mod approach;
+mod bookkeeping;
 mod ending;
 mod libraries;
 mod people;
+mod prefetching;
 mod renaming;
 mod rewinding;
 mod scripts;
@@ -16,7 +17,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
-use core::cell::Cell;
+use core::cell::{Cell, RefCell};
 use core::ops::Range;
 
 use crate::access::DATABASES;
@@ -25,7 +26,7 @@ use crate::acl::Acl;
 use crate::canary::{Canary, is_planted};
 use crate::collections::Grave;
 use crate::deletions::Deletions;
-use crate::digest::{changes_form, chunk_terms, deletion_term, facts_term};
+use crate::digest::{changes_form, deletion_term};
 use crate::eviction::Room;
 use crate::expiry::{Deadline, Deadlines};
 use crate::functions::Libraries;
@@ -34,7 +35,7 @@ use crate::hyperloglog::Estimates;
 use crate::mark::{self, Mark};
 use crate::pubsub::{self, PubSub};
 use crate::reclaim::{self, Reclaim};
-use crate::record::{Item, ItemRef, NEVER, Record, Value};
+use crate::record::{ItemRef, Record, Value};
 use crate::scripts::Scripts;
 use crate::settings::Settings;
 use crate::slot::SlotMut;
@@ -45,7 +46,9 @@ use crate::telling::Telling;
 use crate::undo::{Undo, UndoList};
 use crate::waiters::Waiters;
 use crate::work::Work;
-pub(crate) use approach::{APPROACHED_AT_ONCE, Approached};
+pub(crate) use prefetching::Intent;
+pub use prefetching::PREFETCHED_KEYS_MAX;
+use prefetching::Prefetched;
 use renaming::Moved;
 pub(crate) use rewinding::Start;
 
@@ -111,7 +114,7 @@ pub(crate) struct Keyspace {
     /// Whether a snapshot is under way.
     is_frozen: bool,
     scratch: Vec<u8>,
-    approached: Approached,
+    prefetched: RefCell<Prefetched>,
     pub(crate) estimates: Estimates,
     /// Set by a read that met a key due by the clock and not yet by the log.
     pub(crate) overdue: Cell<u64>,
@@ -258,7 +261,7 @@ impl Keyspace {
             flushed: Vec::new(),
             is_frozen: false,
             scratch: Vec::new(),
-            approached: Approached::default(),
+            prefetched: RefCell::default(),
             estimates: Estimates::default(),
             overdue: Cell::new(0),
         }
@@ -372,68 +375,6 @@ impl Keyspace {
 
     fn slot_mut(&mut self, place: Place) -> SlotMut<'_> {
         self.databases[place.db].slots.at_mut(place.slot)
-    }
-
-    /// Gives an item other contents; answers those that it had.
-    fn exchange(&mut self, place: Place, record: Record) -> Record {
-        let left = self.leave(place, WHOLE);
-        let old = self.slot_mut(place).replace(place.position, record);
-        self.join(place, WHOLE, left);
-        old
-    }
-
-    /// Takes an item's share out of deadlines and memory, before it changes in the bytes `from..to`. Answers its terms of the digest, which
-    /// are still in there.
-    #[must_use]
-    fn leave(&mut self, place: Place, (from, to): (usize, usize)) -> u128 {
-        let database = &mut self.databases[place.db];
-        database.freeze(place.slot, Some(place.position));
-        let slot = database.slots.at(place.slot);
-        let item = slot.item(place.position);
-        let value = item.record.value.flat();
-        let term = facts_term(&mut self.scratch, item)
-            .wrapping_add(chunk_terms(item.key, value, from, to));
-        database.used_bytes -= item.used_bytes();
-        let at = item.record.expires_at;
-        if at != NEVER {
-            let twin = slot.has_deadline_twin(self.hash_key, place.position);
-            let hash = hash_of(self.hash_key, item.key);
-            database.deadlines.remove(Deadline { at, slot: place.slot, hash }, twin);
-        }
-        database.deadlines.count_fields(item, false);
-        term
-    }
-
-    /// Puts its share back in, after the change, and its new terms in the place of those that it had.
-    fn join(&mut self, place: Place, (from, to): (usize, usize), left: u128) {
-        let database = &mut self.databases[place.db];
-        let item = database.slots.at(place.slot).item(place.position);
-        let value = item.record.value.flat();
-        self.work.touch(value.len().min(to).saturating_sub(from));
-        let term = facts_term(&mut self.scratch, item)
-            .wrapping_add(chunk_terms(item.key, value, from, to));
-        database.used_bytes += item.used_bytes();
-        let at = item.record.expires_at;
-        if at != NEVER {
-            let hash = hash_of(self.hash_key, item.key);
-            database.deadlines.add(Deadline { at, slot: place.slot, hash });
-        }
-        database.deadlines.count_fields(item, true);
-        database.add_terms(place.slot, term.wrapping_sub(left));
-        database.slots.close_up(place.slot, self.hash_key);
-        self.note_change(place);
-    }
-
-    fn take_out(&mut self, place: Place) -> Item {
-        let left = self.leave(place, WHOLE);
-        let database = &mut self.databases[place.db];
-        database.add_terms(place.slot, left.wrapping_neg());
-        database.count(place.slot, false);
-        let last = database.slots.at(place.slot).len() - 1;
-        database.freeze(place.slot, Some(last)); // it moves to where the other was
-        let item = database.slots.at_mut(place.slot).swap_remove(self.hash_key, place.position);
-        database.slots.close_up(place.slot, self.hash_key);
-        item
     }
 
     // ---- changes -------------------------------------------------------------------------------------------
@@ -552,7 +493,7 @@ impl Keyspace {
         let revision = self.touch();
         let mut old = self.take_out(place);
         self.tell_change(&old.key);
-        let hash = hash_of(self.hash_key, &old.key);
+        let (_, hash) = self.address(&old.key);
         if self.is_passing(place.db, old.record.granted, || &old.key) {
             core::mem::take(&mut old.record.value).bury(&mut self.reclaim.grave);
             self.reclaim.settle();
@@ -723,6 +664,7 @@ impl Keyspace {
     /// The bootstrap entry draws the hash key; keys that are there already move to it.
     pub(crate) fn set_hash_key(&mut self, hash_key: [u64; 2]) {
         self.hash_key = hash_key;
+        self.prefetched.take();
         self.deletions.forget(self.revision);
         for database in &mut self.databases {
             database.deadlines = Deadlines::default();

@@ -47,6 +47,7 @@ mod hyperloglog;
 mod keyspace;
 mod lcs;
 mod own_calls;
+mod prefetch;
 mod reclaim;
 mod record;
 mod rng;

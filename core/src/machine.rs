@@ -16,7 +16,8 @@ use crate::entry::{
 };
 use crate::error::{ReplyError, Result};
 use crate::gateway::Gateway;
-use crate::keyspace::Keyspace;
+pub use crate::keyspace::PREFETCHED_KEYS_MAX;
+use crate::keyspace::{Intent, Keyspace};
 use crate::mark::{self, Mark};
 use crate::pubsub::{Delivery, Subscriber};
 use crate::record::NEVER;
@@ -568,6 +569,11 @@ impl StateMachine {
     }
 
     // ---- reads -------------------------------------------------------------------------------------------------
+
+    /// These keys are probably read next, in this order: the first [`PREFETCHED_KEYS_MAX`] are found sooner then. Changes no answer.
+    pub fn prefetch<'k>(&self, db: usize, keys: impl Iterator<Item = &'k [u8]>) {
+        self.keyspace.prefetch(Intent::Read, keys.map(|key| (db, key)));
+    }
 
     /// Serves a read-only command. `clock` is log time by the node's estimate.
     pub fn read<'a>(

@@ -526,6 +526,13 @@ impl Record {
     pub(crate) const fn new(value: Value, expires_at: u64, revision: u64) -> Self {
         Self { value, expires_at, changed: revision, granted: revision, is_lock: false }
     }
+
+    /// The item that it is at this key.
+    pub(crate) const fn with_key<'a>(&'a self, key: &'a [u8]) -> ItemRef<'a> {
+        let Self { expires_at, changed, granted, is_lock, .. } = *self;
+        let value = ValueRef::Held(&self.value);
+        ItemRef { key, record: RecordRef { value, expires_at, changed, granted, is_lock } }
+    }
 }
 
 impl RecordRef<'_> {
@@ -542,13 +549,7 @@ impl RecordRef<'_> {
 
 impl Item {
     pub(crate) fn as_ref(&self) -> ItemRef<'_> {
-        let Record { value, expires_at, changed, granted, is_lock } = &self.record;
-        let value = ValueRef::Held(value);
-        let (expires_at, changed, granted, is_lock) = (*expires_at, *changed, *granted, *is_lock);
-        ItemRef {
-            key: &self.key,
-            record: RecordRef { value, expires_at, changed, granted, is_lock },
-        }
+        self.record.with_key(&self.key)
     }
 }
 

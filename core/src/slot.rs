@@ -15,6 +15,7 @@ use core::ops::{Deref, DerefMut};
 use crate::collections::Grave;
 use crate::hash::hash_of;
 use crate::heap::Heap;
+use crate::prefetch::{prefetch, prefetch_front};
 use crate::record::{Inline, Item, ItemRef, Record, RecordRef, Value, ValueRef};
 
 use index::Index;
@@ -25,8 +26,12 @@ pub(crate) use parts::size_and_key;
 /// Slots of a group: enough that memory which is begun and not full yet is little. A byte tells them apart.
 pub(crate) const GROUP_SLOTS: usize = 256;
 
+/// How long an item is taken to be before it is read.
+const ITEM_BYTES_PREFETCHED: usize = 112;
+
 /// What a slot has beside its index.
 #[derive(Debug, Default)]
+#[repr(align(64))] // one cache line
 pub(crate) struct Slot {
     held: Option<Box<Held>>,
     /// How items were used, one word each, where that is noted; the last ones may be missing.
@@ -206,7 +211,8 @@ impl<'a> SlotRef<'a> {
         self.index().len()
     }
 
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // as `Parts::read`
     fn parts_at(self, place: u64) -> Parts<'a> {
         Parts::read(self.group.heap.at(place)).unwrap_or(Parts::FAILED)
     }
@@ -215,9 +221,27 @@ impl<'a> SlotRef<'a> {
         self.parts_at(self.index().place(position))
     }
 
-    /// Where the item with this hash stands, or another one with a part of it.
-    pub(crate) fn likely_place(self, hash: u64) -> u64 {
-        self.index().find(hash, |_| true).map_or(0, |position| self.index().place(position))
+    /// The first step of prefetching; each needs what the one before has asked for.
+    pub(crate) fn prefetch_index(self) {
+        prefetch(self.index());
+    }
+
+    /// The second one.
+    pub(crate) fn prefetch_places(self) {
+        self.index().prefetch();
+    }
+
+    /// The last one: the item with this hash, or another one with a part of it.
+    pub(crate) fn prefetch_item(self, hash: u64) {
+        self.index().find(hash, |place| {
+            prefetch_front(self.group.heap.at(place), ITEM_BYTES_PREFETCHED);
+            true
+        });
+    }
+
+    /// What a change needs beside that.
+    pub(crate) fn prefetch_digest(self) {
+        prefetch::<Slot>(&self);
     }
 
     /// Whether an item with this hash stands at this place of the heap.
@@ -225,14 +249,9 @@ impl<'a> SlotRef<'a> {
         self.index().find(hash, |own| own == place).is_some()
     }
 
-    /// What stands there first.
-    pub(crate) fn first_byte(self, place: u64) -> u8 {
-        self.group.heap.at(place).first().copied().unwrap_or(0)
-    }
-
     #[inline]
     pub(crate) fn item(self, position: usize) -> ItemRef<'a> {
-        let parts = self.parts(position);
+        let parts = self.parts_at(self.index().place(position));
         let nothing = ValueRef::Inline(Inline::NOTHING);
         let value = match parts.value {
             Ok(inline) => ValueRef::Inline(inline),
@@ -265,16 +284,15 @@ impl<'a> SlotRef<'a> {
         })
     }
 
-    /// Whether another key has the hash and the deadline of the item at `position`.
-    pub(crate) fn has_deadline_twin(self, hash_key: [u64; 2], position: usize) -> bool {
+    /// Whether another key has the hash and the deadline of the item at `position`, whose hash this is.
+    pub(crate) fn has_deadline_twin(self, hash_key: [u64; 2], hash: u64, position: usize) -> bool {
         let own_place = self.index().place(position);
-        let own = self.parts_at(own_place);
-        let hash = hash_of(hash_key, own.key);
         let twin = self.index().find(hash, |place| {
-            let other = self.parts_at(place);
-            place != own_place
-                && other.expires_at == own.expires_at
-                && hash_of(hash_key, other.key) == hash
+            place != own_place && {
+                let other = self.parts_at(place);
+                other.expires_at == self.parts_at(own_place).expires_at
+                    && hash_of(hash_key, other.key) == hash
+            }
         });
         twin.is_some()
     }
@@ -305,10 +323,10 @@ impl SlotMut<'_> {
     }
 
     /// Appends an item whose key is not there.
-    pub(crate) fn push(&mut self, hash_key: [u64; 2], key: &[u8], record: Record) {
+    pub(crate) fn push(&mut self, hash_key: [u64; 2], key: &[u8], mut record: Record) {
         let (index, slot, heap) = self.split();
         let mut bytes = heap.lend();
-        Parts::encode(key, record, &mut slot.held, &mut bytes);
+        Parts { key, ..Parts::of(&mut record, &mut slot.held) }.write(&mut bytes);
         let place = heap.put(&bytes);
         heap.take_back(bytes);
         index.push(hash_of(hash_key, key), place, hash_at(heap, hash_key));
@@ -364,14 +382,20 @@ impl SlotMut<'_> {
     }
 
     /// Gives an item other contents; answers those that it had.
-    pub(crate) fn replace(&mut self, position: usize, record: Record) -> Record {
+    pub(crate) fn replace(&mut self, position: usize, mut record: Record) -> Record {
         let (index, slot, heap) = self.split();
-        let mut bytes = heap.lend();
-        let before = Parts::read(heap.at(index.place(position))).unwrap_or(Parts::FAILED);
-        let old = before.take(&mut slot.held);
-        let (key, size) = (before.key, before.size);
-        Parts::encode(key, record, &mut slot.held, &mut bytes);
-        self.settle(position, size, bytes);
+        let place = index.place(position);
+        let before = Parts::read(heap.at(place)).unwrap_or(Parts::FAILED);
+        let (old, layout) = (before.take(&mut slot.held), before.layout());
+        let new = Parts::of(&mut record, &mut slot.held);
+        if new.fits(layout) {
+            new.write_over(layout, heap.at_mut(place));
+        } else {
+            let mut bytes = heap.lend();
+            let (size, key) = size_and_key(heap.at(place)).unwrap_or_default();
+            Parts { key, ..new }.write(&mut bytes);
+            self.settle(position, size, bytes);
+        }
         old
     }
 
@@ -580,7 +604,13 @@ mod tests {
         let hash = hash_of(HASH_KEY, b"c");
         assert_eq!(slot.as_ref().find_deadline(HASH_KEY, hash, 50), Some(2));
         assert_eq!(slot.as_ref().find_deadline(HASH_KEY, hash, 60), None);
-        assert!((0..4).all(|position| !slot.as_ref().has_deadline_twin(HASH_KEY, position)));
+        for (position, item) in slot.as_ref().items().enumerate() {
+            assert!(!slot.as_ref().has_deadline_twin(
+                HASH_KEY,
+                hash_of(HASH_KEY, item.key),
+                position
+            ));
+        }
         slot.rehash([9, 9]);
         assert_eq!(slot.as_ref().find(hash_of([9, 9], b"b"), b"b"), Some(1));
     }

@@ -11,7 +11,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::commands;
 use steadfast_core::error::ReplyError;
+use steadfast_core::machine::PREFETCHED_KEYS_MAX;
 use steadfast_core::mark::{self, Mark};
 use steadfast_core::reply::Reply;
 use steadfast_replication::ports::Clock;
@@ -19,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::activity::Traffic;
 use crate::client::Client;
-use crate::resp::{Decoded, Decoder, Limits, TOO_LARGE};
+use crate::resp::{Decoded, Decoder, Limits, TOO_LARGE, likely_keys};
 use crate::session::Ends;
 use crate::shell::SharedShell;
 
@@ -234,6 +236,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
         if reader.start < reader.filled {
             shell.begin_commands();
         }
+        let mut count = 0_usize;
         while reader.start < reader.filled {
             // Each time: the command before may have been AUTH, and CONFIG SET reaches open connections.
             let stranger = shell.is_stranger(&self.client);
@@ -248,6 +251,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                 Decoded::Command { consumed } => {
                     let source = reader.decoder.unquoted().unwrap_or(rest);
                     let ran = with_argv(source, reader.decoder.argv(), |argv| {
+                        let leads_others =
+                            count.is_multiple_of(PREFETCHED_KEYS_MAX) && consumed < rest.len();
+                        if leads_others && !stranger && reads_key(argv) {
+                            shell
+                                .machine
+                                .prefetch(self.client.session.borrow().db, likely_keys(rest));
+                        }
                         let real =
                             argv.first().and_then(|name| shell.real_name(&self.client, name));
                         let rest = argv.get(1..).unwrap_or_default();
@@ -265,6 +275,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                         break;
                     }
                     reader.start += consumed;
+                    count += 1;
                 }
                 Decoded::Error(text) => {
                     let text = if is_early && text == TOO_LARGE { shell.loading() } else { text };
@@ -365,6 +376,11 @@ impl<S, C: Clock> Drop for Connection<S, C> {
             }
         }
     }
+}
+
+/// Whether a command looks a key up where it arrives, as those behind it then probably do. Writes do where they are applied.
+fn reads_key(argv: &[&[u8]]) -> bool {
+    argv.len() > 1 && matches!(commands::named(argv), Some(Ok(spec)) if !spec.is_write())
 }
 
 /// Calls `work` with the words of a command, without allocating for a short one.

@@ -6,6 +6,9 @@ use alloc::vec::Vec;
 
 use super::tree::{Node, Tree};
 
+/// Room for so many stays: every change of a tree brings a few.
+const NODES_KEPT: usize = 64;
+
 /// See the file's head.
 #[derive(Debug, Default)]
 pub(crate) struct Grave(Vec<Rc<Node>>);
@@ -42,7 +45,7 @@ impl Grave {
             }
         }
         if self.0.is_empty() {
-            self.0 = Vec::new();
+            self.0.shrink_to(NODES_KEPT);
         }
         self.0.is_empty()
     }

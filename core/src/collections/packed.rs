@@ -63,6 +63,7 @@ pub(crate) fn put_length(out: &mut Vec<u8>, length: usize) {
 }
 
 /// The length that bytes begin with, and what follows it; none if they end too early, or it has more bits than a length.
+#[inline]
 pub(crate) fn length_and_rest(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     if first < 0x80 {

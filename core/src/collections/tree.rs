@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use core::slice;
 
 use super::packed::{Entries, Packed, size_of_entry};
+use crate::prefetch::{prefetch, prefetch_front};
 
 /// Bytes of a leaf of several entries.
 const LEAF_BYTES_MAX: usize = 1024;
@@ -450,6 +451,7 @@ impl Tree {
         loop {
             match node {
                 Node::Leaf(packed) => {
+                    prefetch_front(packed.bytes(), LEAF_BYTES_MAX); // each length would wait for the one before
                     for entry in packed.iter() {
                         if !is_below(entry, key, head) {
                             return (rank, Some(entry));
@@ -459,6 +461,7 @@ impl Tree {
                     return (rank, self.get(rank));
                 }
                 Node::Inner(children) => {
+                    prefetch(&**children);
                     let later = children.get(1..).unwrap_or_default();
                     let at = later.partition_point(|child| child.begins_below(key, head));
                     rank += children[..at].iter().map(|child| child.count).sum::<usize>();

@@ -468,12 +468,18 @@ fn lcs<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn mget<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let value = |key: &&[u8]| view.string(key).ok().flatten().map_or(Reply::Nil, Reply::Bulk);
-    Ok(Reply::Array(args.rest().iter().map(value).collect()))
+    let keys = args.rest();
+    let values = keys.iter().enumerate().map(|(position, key)| {
+        view.look_ahead(keys, position, |key| key);
+        view.string(key).ok().flatten().map_or(Reply::Nil, Reply::Bulk)
+    });
+    Ok(Reply::Array(values.collect()))
 }
 
 fn mset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    for [key, value] in pairs(&mut args, "mset")? {
+    let pairs = pairs(&mut args, "mset")?;
+    for (position, [key, value]) in pairs.iter().enumerate() {
+        tx.view().look_ahead(pairs, position, |[key, _]| key);
         set_value(tx, key, value, Expiry::Clear);
     }
     Ok(Reply::Ok)
@@ -646,9 +652,9 @@ fn set_with_ttl(
     Ok(Reply::Ok)
 }
 
-fn pairs<'a>(args: &mut Args<'a>, command: &str) -> Result<Vec<[&'a [u8]; 2]>> {
+fn pairs<'a>(args: &mut Args<'a>, command: &str) -> Result<&'a [[&'a [u8]; 2]]> {
     let (pairs, left) = args.rest().as_chunks::<2>();
-    if left.is_empty() { Ok(pairs.to_vec()) } else { Err(super::wrong_arity(command)) }
+    if left.is_empty() { Ok(pairs) } else { Err(super::wrong_arity(command)) }
 }
 
 fn check_length(bytes: usize) -> Result<()> {

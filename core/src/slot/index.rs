@@ -9,6 +9,8 @@ use alloc::vec::Vec;
 
 use hashbrown::HashTable;
 
+use crate::prefetch::prefetch;
+
 /// Keys up to this many need no table. One that exists stays until half as many are left.
 const UNLISTED_MAX: usize = 128;
 /// Words of eight items.
@@ -56,6 +58,14 @@ impl Index {
     /// It stands elsewhere now.
     pub(crate) fn set_place(&mut self, position: usize, place: u64) {
         self.words[word_at(position)] = place;
+    }
+
+    /// Asks for what `find` reads first.
+    pub(crate) fn prefetch(&self) {
+        match &self.table {
+            Some(table) => prefetch(&**table),
+            None => prefetch(&*self.words),
+        }
     }
 
     /// The position of the item with this hash for whose place `is_meant` holds.

@@ -41,6 +41,15 @@ pub(super) struct Parts<'a> {
     pub(super) size: usize,
 }
 
+/// Where the parts of an item stand.
+#[derive(Clone, Copy)]
+pub(super) struct Layout {
+    head: (u8, usize),
+    key_bytes: usize,
+    /// 0 where memory has failed.
+    size: usize,
+}
+
 /// Takes a number off the front.
 #[inline]
 fn number(bytes: &mut &[u8]) -> Option<u64> {
@@ -71,24 +80,21 @@ impl<'a> Parts<'a> {
         Record { value, expires_at, changed, granted, is_lock }
     }
 
-    /// The bytes of an item with these contents, which are held if they are long.
-    pub(super) fn encode(
-        key: &'a [u8],
-        record: Record,
-        held: &mut Option<Box<Held>>,
-        out: &mut Vec<u8>,
-    ) {
-        let Record { value, expires_at, changed, granted, is_lock } = record;
-        let parts = Parts { key, expires_at, changed, granted, is_lock, ..Parts::FAILED };
-        if let Some(inline) = Inline::of(&value) {
-            return Parts { value: Ok(inline), ..parts }.write(out);
-        }
-        let number = held.get_or_insert_default().put(value);
-        Parts { value: Err(number), ..parts }.write(out);
+    /// An item with these contents, still without its key. A long value is taken out of them, and held.
+    #[inline]
+    pub(super) fn of(record: &'a mut Record, held: &mut Option<Box<Held>>) -> Self {
+        let Record { expires_at, changed, granted, is_lock, .. } = *record;
+        let value = if Inline::of(&record.value).is_some() {
+            Ok(Inline::of(&record.value).unwrap_or(Inline::NOTHING))
+        } else {
+            Err(held.get_or_insert_default().put(core::mem::take(&mut record.value)))
+        };
+        Self { key: &[], expires_at, changed, granted, is_lock, value, size: 0 }
     }
 
-    /// Reads what begins here. None only where memory has failed.
-    #[inline]
+    /// Reads what begins here. None only where memory has failed. Inlined, for few callers need all of it.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // measured: docs/performance.md
     pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
         let (flags, mut rest) = bytes.split_first().filter(|(flags, _)| **flags <= FLAGS_MAX)?;
         let mut length = || {
@@ -121,11 +127,9 @@ impl<'a> Parts<'a> {
         Some(Self { key, expires_at, changed, granted, is_lock, value, size })
     }
 
-    /// Writes what stands in the heap of it, into a buffer of which nothing else is needed.
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let value = self.value.unwrap_or(Inline::NOTHING).bytes();
-        out.clear();
-        out.reserve(NUMBERS_BYTES_MAX + self.key.len() + value.len());
+    /// Its flags, and the length of its value or the number of what is held.
+    #[inline]
+    fn head(&self) -> (u8, usize) {
         let granted = if self.granted == self.changed { 0 } else { HAS_GRANTED };
         let deadline = if self.expires_at == NEVER { 0 } else { HAS_DEADLINE };
         let form = match self.value {
@@ -137,14 +141,56 @@ impl<'a> Parts<'a> {
             Err(_) => IS_HELD,
         };
         let lock = if self.is_lock { IS_LOCK } else { 0 };
-        out.push(granted | deadline | form | lock);
+        let length = self.value.map_or_else(|number| number as usize, |value| value.bytes().len());
+        (granted | deadline | form | lock, length)
+    }
+
+    /// Of one that was read.
+    #[inline]
+    pub(super) fn layout(&self) -> Layout {
+        Layout { head: self.head(), key_bytes: self.key.len(), size: self.size }
+    }
+
+    /// Whether its numbers and its value would stand where those of that item do.
+    #[inline]
+    pub(super) fn fits(&self, layout: Layout) -> bool {
+        self.head() == layout.head && layout.size > 0
+    }
+
+    /// Writes them there, into the bytes that begin with that item. Its key stays.
+    #[inline]
+    pub(super) fn write_over(&self, layout: Layout, bytes: &mut [u8]) {
+        let value = self.value.unwrap_or(Inline::NOTHING).bytes();
+        bytes[layout.size - value.len()..layout.size].copy_from_slice(value);
+        let mut at = layout.size - value.len() - layout.key_bytes;
+        let mut put_in_front = |number: u64| {
+            at -= size_of::<u64>();
+            bytes[at..at + size_of::<u64>()].copy_from_slice(&number.to_le_bytes());
+        };
+        let (flags, _) = layout.head;
+        if flags & HAS_DEADLINE != 0 {
+            put_in_front(self.expires_at);
+        }
+        if flags & HAS_GRANTED != 0 {
+            put_in_front(self.granted);
+        }
+        put_in_front(self.changed);
+    }
+
+    /// Writes what stands in the heap of it, into a buffer of which nothing else is needed.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        let value = self.value.unwrap_or(Inline::NOTHING).bytes();
+        out.clear();
+        out.reserve(NUMBERS_BYTES_MAX + self.key.len() + value.len());
+        let (flags, length) = self.head();
+        out.push(flags);
         put_length(out, self.key.len());
-        put_length(out, self.value.map_or_else(|number| number as usize, |_| value.len()));
+        put_length(out, length);
         out.extend_from_slice(&self.changed.to_le_bytes());
-        if granted != 0 {
+        if flags & HAS_GRANTED != 0 {
             out.extend_from_slice(&self.granted.to_le_bytes());
         }
-        if deadline != 0 {
+        if flags & HAS_DEADLINE != 0 {
             out.extend_from_slice(&self.expires_at.to_le_bytes());
         }
         out.extend_from_slice(self.key);

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use steadfast_core::error::ReplyError;
+use steadfast_core::number::parse_int;
 use steadfast_core::words;
 
 /// Longest inline command and longest line of a multibulk head.
@@ -12,6 +13,8 @@ const MULTIBULK_MAX: i64 = i32::MAX as i64;
 const WORD_OVERHEAD_BYTES: usize = 24;
 /// Words that a decoder keeps room for between commands.
 const WORDS_KEPT: usize = 1024;
+/// Words of a command that `likely_keys` goes through to find the next one.
+const WORDS_SKIPPED_MAX: usize = 16;
 /// Words of one request before authentication.
 const MULTIBULK_MAX_STRANGER: i64 = 10;
 /// Bytes of one argument before authentication.
@@ -125,14 +128,14 @@ impl Decoder {
         match input.first() {
             None => Decoded::NeedMore,
             Some(b'*') => {
-                let (line, next) = match line(input, 1) {
+                let (count, next) = match number_line(input, 1) {
                     Some(found) => found,
                     None if input.len() > LINE_BYTES_MAX => {
                         return error("ERR Protocol error: too big mbulk count string");
                     }
                     None => return Decoded::NeedMore,
                 };
-                match steadfast_core::number::parse_int(line) {
+                match count {
                     Some(count) if count > MULTIBULK_MAX => {
                         error("ERR Protocol error: invalid multibulk length")
                     }
@@ -155,14 +158,13 @@ impl Decoder {
                 let text = [b"ERR Protocol error: expected '$', got '", &[*mark][..], b"'"];
                 return Decoded::Error(ReplyError::made(text.concat()));
             }
-            let Some((head, start)) = line(input, resume.at + 1) else {
+            let Some((length, start)) = number_line(input, resume.at + 1) else {
                 if input.len() - resume.at > LINE_BYTES_MAX {
                     return error("ERR Protocol error: too big bulk count string");
                 }
                 return self.suspend(resume, 0);
             };
-            let length =
-                steadfast_core::number::parse_int(head).and_then(|n| usize::try_from(n).ok());
+            let length = length.and_then(|n| usize::try_from(n).ok());
             let Some(length) = length.filter(|length| *length <= self.limits.bulk_bytes_max) else {
                 return error("ERR Protocol error: invalid bulk length");
             };
@@ -210,13 +212,51 @@ impl Decoder {
     }
 }
 
-/// The line from `at` to its CR, and where the next one begins: behind one more byte, whatever it is, as in Redis.
-fn line(input: &[u8], at: usize) -> Option<(&[u8], usize)> {
+/// The word behind the name of each whole multibulk that `input` begins with: the key of nearly all commands. A guess that is good for
+/// prefetching alone, and ends where it would not be cheap.
+pub(crate) fn likely_keys(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let length = |mark: u8, at: usize| {
+            input.get(at).filter(|own| **own == mark)?;
+            let (number, next) = number_line(input, at + 1)?;
+            Some((usize::try_from(number?).ok()?, next))
+        };
+        let (count, mut at) = length(b'*', 0).filter(|(count, _)| *count <= WORDS_SKIPPED_MAX)?;
+        let mut key: &[u8] = &[];
+        for position in 0..count {
+            let (bytes, start) = length(b'$', at)?;
+            let word = input.get(start..)?.get(..bytes)?;
+            if position == 1 {
+                key = word;
+            }
+            at = start + bytes + 2;
+        }
+        input = input.get(at..)?;
+        Some(key)
+    })
+}
+
+/// The number in the line from `at` to its CR, if it is one, and where the next line begins: behind one more byte, whatever it is, as in
+/// Redis. None while the line is not whole.
+#[inline]
+fn number_line(input: &[u8], at: usize) -> Option<(Option<i64>, usize)> {
+    match *input.get(at..)? {
+        [ones @ b'0'..=b'9', b'\r', _, ..] => Some((Some(i64::from(ones - b'0')), at + 3)),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
+            Some((Some(i64::from((tens - b'0') * 10 + (ones - b'0'))), at + 4))
+        }
+        _ => any_number_line(input, at),
+    }
+}
+
+/// The same, however long it is.
+#[inline(never)]
+fn any_number_line(input: &[u8], at: usize) -> Option<(Option<i64>, usize)> {
     let rest = input.get(at..)?;
     let rest = rest.get(..rest.len().min(LINE_BYTES_MAX))?;
     let end = rest.iter().position(|byte| *byte == b'\r')?;
     rest.get(end + 1)?;
-    Some((rest.get(..end)?, at + end + 2))
+    Some((parse_int(rest.get(..end)?), at + end + 2))
 }
 
 #[cfg(test)]
@@ -303,6 +343,33 @@ mod tests {
         }
         for stream in ["*10\r\n", "*1\r\n$16384\r\n"] {
             assert_eq!(decode(stream, true), Decoded::NeedMore);
+        }
+    }
+
+    /// The way that short numbers take leads where that of all numbers does.
+    #[test]
+    fn short_numbers_are_read_as_any() {
+        let bytes = b"019/:-\r\n";
+        for choice in 0..8_usize.pow(4) {
+            let line = [0, 3, 6, 9].map(|shift| bytes[(choice >> shift) % 8]);
+            for line in (0..=4).map(|length| &line[..length]) {
+                assert_eq!(number_line(line, 0), any_number_line(line, 0), "{line:?}");
+            }
+        }
+    }
+
+    /// Keys are guessed of whole commands, up to whatever is none.
+    #[test]
+    fn keys_are_guessed_ahead() {
+        let whole = "*2\r\n$3\r\nGET\r\n$1\r\na\r\n*1\r\n$4\r\nPING\r\n*3\r\n$4\r\nHGET\r\n$2\r\n\r\n\r\n$1\r\nf\r\n";
+        let keys = [&b"a"[..], b"", b"\r\n"];
+        for rest in ["", "GET b\r\n", "*-1\r\n", "*2\r\n$9223372036854775807\r\n", "*1\r\n$-1\r\n"]
+        {
+            assert!(likely_keys([whole, rest].concat().as_bytes()).eq(keys), "{rest}");
+        }
+        for length in 0..whole.len() {
+            let found: Vec<_> = likely_keys(&whole.as_bytes()[..length]).collect();
+            assert!(keys[..2].starts_with(&found), "{length}");
         }
     }
 }

@@ -4,8 +4,8 @@ mod decode;
 mod encode;
 mod reply;
 
-pub(crate) use decode::TOO_LARGE;
 pub use decode::{Decoded, Decoder, Limits};
+pub(crate) use decode::{TOO_LARGE, likely_keys};
 pub use encode::{encode, encode_command};
 pub use reply::{ReplyDecodeError, read_reply};
 pub(crate) use steadfast_core::words::{quoted, words};

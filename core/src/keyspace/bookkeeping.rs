@@ -1,0 +1,114 @@
+//! What is kept in step with every change of an item: the digest, the estimate of memory, the deadlines, and what a snapshot under way needs.
+//! Leaves nothing in the undo list: changes and their inverses both come through here.
+
+use alloc::vec::Vec;
+
+use super::{Keyspace, Place, WHOLE};
+use crate::digest::{chunk_terms, facts_term};
+use crate::expiry::Deadline;
+use crate::hash::hash_of;
+use crate::record::{Item, ItemRef, NEVER, Record};
+
+/// What an item adds to the sums of its database.
+struct Share {
+    /// To the digest.
+    terms: u128,
+    used_bytes: u64,
+    /// What it took to find out, as scripts pay for it.
+    hashed_bytes: usize,
+}
+
+impl Share {
+    /// With the terms of the bytes `from..to` alone, if its value is long.
+    #[inline]
+    fn of(scratch: &mut Vec<u8>, item: &ItemRef<'_>, (from, to): (usize, usize)) -> Self {
+        let value = item.record.value.flat();
+        Self {
+            terms: facts_term(scratch, *item).wrapping_add(chunk_terms(item.key, value, from, to)),
+            used_bytes: item.used_bytes(),
+            hashed_bytes: value.len().min(to).saturating_sub(from),
+        }
+    }
+}
+
+impl Keyspace {
+    /// Gives an item other contents; answers those that it had. As `leave` and `join` around the change would, but what stays is left alone.
+    pub(super) fn exchange(&mut self, place: Place, record: Record) -> Record {
+        let database = &mut self.databases[place.db];
+        database.freeze(place.slot, Some(place.position));
+        let slot = database.slots.at(place.slot);
+        let old = slot.item(place.position);
+        let new = record.with_key(old.key);
+        let (before, after) =
+            (Share::of(&mut self.scratch, &old, WHOLE), Share::of(&mut self.scratch, &new, WHOLE));
+        self.work.touch(after.hashed_bytes);
+        database.used_bytes = database.used_bytes - before.used_bytes + after.used_bytes;
+        if old.record.expires_at != record.expires_at {
+            let hash = hash_of(self.hash_key, old.key);
+            let twin = slot.has_deadline_twin(self.hash_key, hash, place.position);
+            let deadline = |at| Deadline { at, slot: place.slot, hash };
+            database.deadlines.remove(deadline(old.record.expires_at), twin);
+            database.deadlines.add(deadline(record.expires_at));
+        }
+        database.deadlines.exchange_fields(&old, &new);
+        let old = database.slots.at_mut(place.slot).replace(place.position, record);
+        self.settle(place, after.terms.wrapping_sub(before.terms));
+        old
+    }
+
+    /// Takes an item's share out of deadlines and memory, before it changes in the bytes `from..to`. Answers its terms of the digest, which
+    /// are still in there.
+    #[must_use]
+    pub(super) fn leave(&mut self, place: Place, (from, to): (usize, usize)) -> u128 {
+        let database = &mut self.databases[place.db];
+        database.freeze(place.slot, Some(place.position));
+        let slot = database.slots.at(place.slot);
+        let item = slot.item(place.position);
+        let share = Share::of(&mut self.scratch, &item, (from, to));
+        database.used_bytes -= share.used_bytes;
+        let at = item.record.expires_at;
+        if at != NEVER {
+            let hash = hash_of(self.hash_key, item.key);
+            let twin = slot.has_deadline_twin(self.hash_key, hash, place.position);
+            database.deadlines.remove(Deadline { at, slot: place.slot, hash }, twin);
+        }
+        database.deadlines.count_fields(item, false);
+        share.terms
+    }
+
+    /// Puts its share back in, after the change, and its new terms in the place of those that it had.
+    pub(super) fn join(&mut self, place: Place, (from, to): (usize, usize), left: u128) {
+        let database = &mut self.databases[place.db];
+        let item = database.slots.at(place.slot).item(place.position);
+        let share = Share::of(&mut self.scratch, &item, (from, to));
+        self.work.touch(share.hashed_bytes);
+        database.used_bytes += share.used_bytes;
+        let at = item.record.expires_at;
+        if at != NEVER {
+            let hash = hash_of(self.hash_key, item.key);
+            database.deadlines.add(Deadline { at, slot: place.slot, hash });
+        }
+        database.deadlines.count_fields(item, true);
+        self.settle(place, share.terms.wrapping_sub(left));
+    }
+
+    /// An item has changed, and the digest does by so much.
+    fn settle(&mut self, place: Place, terms: u128) {
+        let database = &mut self.databases[place.db];
+        database.add_terms(place.slot, terms);
+        database.slots.close_up(place.slot, self.hash_key);
+        self.note_change(place);
+    }
+
+    pub(super) fn take_out(&mut self, place: Place) -> Item {
+        let left = self.leave(place, WHOLE);
+        let database = &mut self.databases[place.db];
+        database.add_terms(place.slot, left.wrapping_neg());
+        database.count(place.slot, false);
+        let last = database.slots.at(place.slot).len() - 1;
+        database.freeze(place.slot, Some(last)); // it moves to where the other was
+        let item = database.slots.at_mut(place.slot).swap_remove(self.hash_key, place.position);
+        database.slots.close_up(place.slot, self.hash_key);
+        item
+    }
+}
