@@ -18,7 +18,7 @@ const LOOKUP_BYTES: usize = 256;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Reached {
     /// Entries that were read whole.
-    entries: usize,
+    pub(crate) entries: usize,
     /// Bytes of what comes next that were read.
     offset: usize,
 }

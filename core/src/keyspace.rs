@@ -40,7 +40,7 @@ use crate::scripts::Scripts;
 use crate::settings::Settings;
 use crate::slot::SlotMut;
 use crate::slots::{KEYS_PER_DATABASE, Slots};
-use crate::snapshot::Frozen;
+use crate::snapshot::{Frozen, Written};
 use crate::stamp::UnixMillis;
 use crate::telling::Telling;
 use crate::undo::{Undo, UndoList};
@@ -187,16 +187,10 @@ impl Database {
     }
 
     /// A snapshot under way has come to this item of the database that had this number. Answers the slots that it has written since.
-    fn passed(
-        &mut self,
-        number: usize,
-        slot: usize,
-        item: usize,
-        grave: &mut Grave,
-    ) -> Range<usize> {
+    fn passed(&mut self, number: usize, written: Written, grave: &mut Grave) -> Range<usize> {
         match &mut self.frozen {
             Some(frozen) if frozen.number < number => self.thaw(grave),
-            Some(frozen) if frozen.number == number => return frozen.passed(slot, item, grave),
+            Some(frozen) if frozen.number == number => return frozen.passed(written, grave),
             _ => {}
         }
         0..0

@@ -16,8 +16,13 @@ pub(crate) struct Grave(Vec<Rc<Node>>);
 impl Grave {
     /// Takes a tree that nobody needs any more.
     pub(crate) fn bury(&mut self, tree: Tree) {
-        if tree.is_unshared() {
-            self.0.push(tree.into_root());
+        self.bury_node(tree.into_root());
+    }
+
+    /// The same for a part of one.
+    pub(super) fn bury_node(&mut self, node: Rc<Node>) {
+        if Rc::strong_count(&node) == 1 {
+            self.0.push(node);
         }
     }
 
@@ -40,8 +45,7 @@ impl Grave {
         for _ in 0..nodes {
             let Some(node) = self.0.pop() else { break };
             if let Some(Node::Inner(children)) = Rc::into_inner(node) {
-                let nodes = children.into_iter().map(|child| child.node);
-                self.0.extend(nodes.filter(|node| Rc::strong_count(node) == 1));
+                children.into_iter().for_each(|child| self.bury_node(child.node));
             }
         }
         if self.0.is_empty() {

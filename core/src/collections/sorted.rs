@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
+use super::grave::Grave;
 use super::packed::{length_and_rest, put_length};
 use super::tree::{Iter, Tree};
 
@@ -71,6 +72,11 @@ impl Sorted {
 
     pub(crate) fn into_entries(self) -> Tree {
         self.entries
+    }
+
+    /// See [`Tree::forget_front`].
+    pub(crate) fn forget_front(&mut self, rank: usize, grave: &mut Grave) {
+        self.entries.forget_front(rank, grave);
     }
 
     pub(crate) const fn sum(&self) -> u128 {

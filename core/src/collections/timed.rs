@@ -4,6 +4,7 @@
 
 use alloc::vec::Vec;
 
+use super::grave::Grave;
 use super::sorted::{Sorted, beginning_of, word_and_rest};
 use super::tree::{Iter, Tree};
 use super::{FIELDS_MAX, is_small_word};
@@ -70,6 +71,11 @@ impl Timed {
 
     pub(super) const fn now(&self) -> u64 {
         self.now
+    }
+
+    /// See [`Tree::forget_front`].
+    pub(crate) fn forget_front(&mut self, rank: usize, grave: &mut Grave) {
+        self.fields.forget_front(rank, grave);
     }
 
     /// Keeps only what is written down.

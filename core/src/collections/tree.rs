@@ -6,6 +6,7 @@
 //! not part of the state: only their order is.
 
 mod ends;
+mod forgetting;
 
 use alloc::rc::Rc;
 use alloc::vec;
@@ -492,11 +493,6 @@ impl Tree {
             iter.enter(&self.root, rank);
         }
         iter
-    }
-
-    /// Whether nobody else has this tree, or a part of it that begins at the root.
-    pub(crate) fn is_unshared(&self) -> bool {
-        Rc::strong_count(&self.root) == 1
     }
 
     /// Hands itself over to be freed piece by piece.

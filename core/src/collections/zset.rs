@@ -13,6 +13,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::grave::Grave;
 use super::packed::{Entries, Packed};
 use super::sorted::{Sorted, beginning_of, beginning_with_room};
 use super::tree::{Iter, IterBack, Tree};
@@ -136,6 +137,11 @@ impl Large {
 
     pub(crate) fn into_trees(self) -> [Tree; 2] {
         [self.order.into_entries(), self.scores.into_entries()]
+    }
+
+    /// See [`Tree::forget_front`].
+    pub(crate) fn forget_front(&mut self, rank: usize, grave: &mut Grave) {
+        self.order.forget_front(rank, grave);
     }
 
     /// Keeps only what is written down.

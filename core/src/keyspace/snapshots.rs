@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::{Database, Keyspace};
 use crate::hash::{hash_of, slot_of};
 use crate::record::Record;
-use crate::snapshot::Frozen;
+use crate::snapshot::{Frozen, Written};
 
 impl Keyspace {
     /// From now on what changes is kept as it was, for a snapshot under way.
@@ -33,14 +33,14 @@ impl Keyspace {
     }
 
     /// The snapshot under way has come to this item: what stands before it need not be kept.
-    pub(crate) fn passed(&mut self, number: usize, slot: usize, item: usize) {
+    pub(crate) fn passed(&mut self, number: usize, written: Written) {
         let grave = &mut self.reclaim.grave;
         for database in &mut self.databases {
-            database.passed(number, slot, item, grave);
+            database.passed(number, written, grave);
         }
         for database in &mut self.flushed {
-            for written in database.passed(number, slot, item, grave) {
-                database.slots.bury(written, grave); // so it is freed piece by piece
+            for slot in database.passed(number, written, grave) {
+                database.slots.bury(slot, grave); // so it is freed piece by piece
             }
         }
         let (kept, done) =

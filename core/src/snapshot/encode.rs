@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::frozen::Written;
 use super::{CHUNK_BYTES, Frozen, MAGIC, VERSION};
 use crate::access::DATABASES;
 use crate::canary::{Canary, is_planted};
@@ -111,7 +112,8 @@ impl Encoding {
         if self.ended {
             keyspace.thaw();
         } else {
-            keyspace.passed(self.cursor.db, self.cursor.slot, self.cursor.item);
+            let Cursor { db, slot, item, reached } = self.cursor;
+            keyspace.passed(db, Written { slot, item, entries: reached.entries });
         }
         Ok((bytes, self.ended))
     }

@@ -3,10 +3,13 @@
 //! Everything in front of `next` is written; behind it, a key that is about to change, or to move (as the last of a slot does when another
 //! is removed), is kept here first. So the state moves on at once, and no more is copied than changes before it is written.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::collections::{Grave, HashForm, Zset};
+use crate::collections::{BoxedSet, Grave, HashForm, Set, Zset};
+use crate::hash::SLOTS;
 use crate::mark::{self, Mark};
 use crate::record::{Item, Value};
 use crate::slot::SlotRef;
@@ -18,9 +21,18 @@ pub(crate) struct Frozen {
     pub(crate) number: usize,
     /// The first slot, and item of it, that is not written yet.
     next: (usize, usize),
-    slots: BTreeMap<usize, FrozenSlot>,
+    /// By number; none at all until one changes.
+    slots: Vec<Option<Box<FrozenSlot>>>,
     /// What its items take in memory, by the state's own count.
     bytes: u64,
+}
+
+/// How far a database is written: everything in front of this item of this slot, and so many entries of its value.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Written {
+    pub(crate) slot: usize,
+    pub(crate) item: usize,
+    pub(crate) entries: usize,
 }
 
 /// A slot that has changed since.
@@ -28,8 +40,8 @@ pub(crate) struct Frozen {
 struct FrozenSlot {
     count: usize,
     deleted_at: u64,
-    /// By position. What is not here has not changed.
-    items: BTreeMap<usize, Item>,
+    /// By position. What is not here has not changed. Boxed, for most slots have one or two, and a node of the map has room for eleven.
+    items: BTreeMap<usize, Box<Item>>,
 }
 
 impl FrozenSlot {
@@ -40,7 +52,7 @@ impl FrozenSlot {
 
 impl Frozen {
     pub(crate) const fn new(number: usize) -> Self {
-        Self { number, next: (0, 0), slots: BTreeMap::new(), bytes: 0 }
+        Self { number, next: (0, 0), slots: Vec::new(), bytes: 0 }
     }
 
     pub(crate) const fn bytes(&self) -> u64 {
@@ -52,10 +64,15 @@ impl Frozen {
         if number < self.next.0 {
             return;
         }
-        let kept = self.slots.entry(number).or_insert_with(|| FrozenSlot {
-            count: slot.len(),
-            deleted_at: slot.deleted_at,
-            items: BTreeMap::new(),
+        if self.slots.is_empty() {
+            self.slots.resize_with(SLOTS, || None);
+        }
+        let kept = self.slots[number].get_or_insert_with(|| {
+            Box::new(FrozenSlot {
+                count: slot.len(),
+                deleted_at: slot.deleted_at,
+                items: BTreeMap::new(),
+            })
         });
         let Some(position) = position.filter(|at| *at < kept.count) else { return };
         if (number, position) >= self.next
@@ -75,24 +92,32 @@ impl Frozen {
                 _ => {}
             }
             self.bytes += item.as_ref().used_bytes();
-            kept.items.insert(position, item);
+            kept.items.insert(position, Box::new(item));
         }
     }
 
-    /// Everything in front of this item of this slot is written. Answers the slots that are written now and were not before.
-    pub(crate) fn passed(&mut self, slot: usize, item: usize, grave: &mut Grave) -> Range<usize> {
+    /// Lets go of what is written. Answers the slots that are written now and were not before.
+    pub(crate) fn passed(
+        &mut self,
+        Written { slot, item, entries }: Written,
+        grave: &mut Grave,
+    ) -> Range<usize> {
         let written = self.next.0..slot;
         self.next = (slot, item);
-        while let Some(kept) = self.slots.first_entry().filter(|kept| *kept.key() < slot) {
-            let kept = kept.remove();
-            self.bytes -= kept.items.values().map(|item| item.as_ref().used_bytes()).sum::<u64>();
+        let passed = self.slots.get_mut(written.clone()).unwrap_or_default();
+        for kept in passed.iter_mut().filter_map(Option::take) {
+            self.bytes -=
+                kept.items.values().map(|item| Item::as_ref(item).used_bytes()).sum::<u64>();
             kept.bury(grave);
         }
-        if let Some(kept) = self.slots.get_mut(&slot) {
+        if let Some(Some(kept)) = self.slots.get_mut(slot) {
             while let Some(kept) = kept.items.first_entry().filter(|kept| *kept.key() < item) {
-                let kept = kept.remove();
+                let kept = *kept.remove();
                 self.bytes -= kept.as_ref().used_bytes();
                 kept.record.value.bury(grave);
+            }
+            if let Some(kept) = kept.items.get_mut(&item) {
+                forget_front(&mut kept.record.value, entries, grave);
             }
         }
         written
@@ -100,16 +125,34 @@ impl Frozen {
 
     /// Nothing of it is needed any more.
     pub(crate) fn bury(self, grave: &mut Grave) {
-        self.slots.into_values().for_each(|kept| kept.bury(grave));
+        self.slots.into_iter().flatten().for_each(|kept| kept.bury(grave));
     }
 
     /// Count of items and last deletion, if the slot has changed.
     pub(crate) fn slot(&self, number: usize) -> Option<(usize, u64)> {
-        self.slots.get(&number).map(|kept| (kept.count, kept.deleted_at))
+        self.slots.get(number)?.as_ref().map(|kept| (kept.count, kept.deleted_at))
     }
 
     /// An item, if it has changed.
     pub(crate) fn item(&self, slot: usize, position: usize) -> Option<&Item> {
-        self.slots.get(&slot)?.items.get(&position)
+        self.slots.get(slot)?.as_ref()?.items.get(&position).map(|item| &**item)
+    }
+}
+
+/// So many entries of a value are written. Lists and streams change at their ends: little of them is there twice.
+fn forget_front(value: &mut Value, entries: usize, grave: &mut Grave) {
+    match value {
+        Value::Zset(Zset::Large(zset)) => zset.forget_front(entries, grave),
+        Value::Hash(hash) => match hash.form_mut() {
+            HashForm::Large(sorted) => sorted.forget_front(entries, grave),
+            HashForm::Timed(timed) => timed.forget_front(entries, grave),
+            HashForm::Small(_) => {}
+        },
+        Value::Set(Set::Boxed(boxed)) => {
+            if let BoxedSet::Large(sorted) = &mut **boxed {
+                sorted.forget_front(entries, grave);
+            }
+        }
+        _ => {}
     }
 }

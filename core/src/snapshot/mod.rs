@@ -42,7 +42,7 @@ use core::fmt;
 
 pub use decode::{Dumped, Restoring};
 pub(crate) use encode::{Encoding, encode};
-pub(crate) use frozen::Frozen;
+pub(crate) use frozen::{Frozen, Written};
 
 const MAGIC: &[u8; 7] = b"SFSTATE";
 const VERSION: u8 = 9;
