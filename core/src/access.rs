@@ -515,7 +515,7 @@ impl<'a> Txn<'a> {
             }
             Expiry::At(at) => at.0.min(NEVER - 1),
         };
-        self.keyspace.set(self.db, key, Value::string(value), expires_at);
+        self.keyspace.set_string(self.db, key, value, (expires_at, false));
     }
 
     /// Creates a string that somebody relies on until its deadline: a lock. A time at or before now deletes.
@@ -524,7 +524,7 @@ impl<'a> Txn<'a> {
         if until <= self.now {
             self.remove(key);
         } else {
-            self.keyspace.set_lock(self.db, key, value, until.0.min(NEVER - 1));
+            self.keyspace.set_string(self.db, key, value, (until.0.min(NEVER - 1), true));
         }
     }
 

@@ -39,9 +39,22 @@ fn crc16(bytes: &[u8]) -> u16 {
     rest.iter().fold(crc, |crc, byte| (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)])
 }
 
+/// Eight bytes at a time: a search that is made for long texts takes as long for a key as its CRC does.
+fn has_brace(key: &[u8]) -> bool {
+    const LOW: u64 = 0x0101_0101_0101_0101;
+    let has = |eight: &[u8; 8]| {
+        let difference = u64::from_le_bytes(*eight) ^ (LOW * u64::from(b'{'));
+        difference.wrapping_sub(LOW) & !difference & (LOW << 7) != 0
+    };
+    match key.last_chunk() {
+        Some(last) => has(last) || key.as_chunks().0.iter().any(has),
+        None => key.contains(&b'{'),
+    }
+}
+
 /// The cluster hash slot of a key: CRC16 (XMODEM) of its hash tag, or of the whole key if it has none.
 pub fn slot_of(key: &[u8]) -> u16 {
-    if !key.contains(&b'{') {
+    if !has_brace(key) {
         return crc16(key) % SLOTS as u16;
     }
     let tag = key.iter().position(|&byte| byte == b'{').and_then(|open| {
@@ -81,5 +94,17 @@ mod tests {
         assert_eq!(slot_of(b"{user1000}.following"), slot_of(b"{user1000}.followers"));
         assert_eq!(slot_of(b"foo{}{bar}"), crc16(b"foo{}{bar}") % 16_384);
         assert_eq!(slot_of(b"foo{{bar}}zap"), slot_of(b"{bar"));
+    }
+
+    /// A brace is found wherever it stands, and no other byte is taken for one.
+    #[test]
+    fn braces_are_found_anywhere() {
+        for (length, at) in (0..26).flat_map(|length| (0..length).map(move |at| (length, at))) {
+            for byte in 0..=u8::MAX {
+                let mut key = [b'z'; 26];
+                key[at] = byte;
+                assert_eq!(has_brace(&key[..length]), byte == b'{');
+            }
+        }
     }
 }

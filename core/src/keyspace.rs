@@ -35,7 +35,7 @@ use crate::hyperloglog::Estimates;
 use crate::mark::{self, Mark};
 use crate::pubsub::{self, PubSub};
 use crate::reclaim::{self, Reclaim};
-use crate::record::{ItemRef, Record, Value};
+use crate::record::{INLINE_STRING_MAX, Inline, ItemRef, Record, RecordRef, Value, ValueRef};
 use crate::scripts::Scripts;
 use crate::settings::Settings;
 use crate::slot::SlotMut;
@@ -384,30 +384,66 @@ impl Keyspace {
 
     /// The same with a value that another key has, or had: it costs no more than a short one, whose tree it shares.
     pub(crate) fn put(&mut self, db: usize, key: &[u8], value: Value, expires_at: u64) {
-        self.put_as(db, key, value, (expires_at, false));
+        let found = self.begin_to_put(db, key);
+        self.put_at(db, key, found, Record::new(value, expires_at, self.revision));
     }
 
-    /// A string that stands for somebody's lock until its deadline.
-    pub(crate) fn set_lock(&mut self, db: usize, key: &[u8], value: &[u8], expires_at: u64) {
+    /// The same with a string, which may stand for somebody's lock until its deadline. A short one goes from the request straight into
+    /// the place of what is there.
+    pub(crate) fn set_string(
+        &mut self,
+        db: usize,
+        key: &[u8],
+        bytes: &[u8],
+        (expires_at, is_lock): (u64, bool),
+    ) {
         self.work.build(1);
-        self.put_as(db, key, Value::string(value), (expires_at, true));
+        let found = self.begin_to_put(db, key);
+        let (changed, granted) = (self.revision, self.revision);
+        match found {
+            Ok(place) if bytes.len() <= INLINE_STRING_MAX => {
+                let value = ValueRef::Inline(Inline::String(bytes));
+                let record = RecordRef { value, expires_at, changed, granted, is_lock };
+                let terms = self.account(place, record);
+                let old = self.slot_mut(place).replace_by_string(place.position, record);
+                self.settle(place, terms);
+                self.keep_old(place, old, false);
+            }
+            _ => {
+                let value = Value::string(bytes);
+                self.put_at(
+                    db,
+                    key,
+                    found,
+                    Record { value, expires_at, changed, granted, is_lock },
+                );
+            }
+        }
     }
 
-    fn put_as(&mut self, db: usize, key: &[u8], value: Value, (expires_at, is_lock): (u64, bool)) {
-        let revision = self.touch();
+    /// Raises the revision and tells who wants to know; answers where the key is, or else its slot.
+    #[inline]
+    fn begin_to_put(&mut self, db: usize, key: &[u8]) -> Result<Place, u16> {
+        self.touch();
         self.tell_change(key);
         if self.waiters.await_key(db, key) {
             self.signal(db, key);
         }
-        let record = Record { is_lock, ..Record::new(value, expires_at, revision) };
         let (slot, hash) = self.address(key);
-        if let Some(place) = self.find_hashed(db, slot, hash, key) {
-            let old = self.exchange(place, record);
-            self.keep_old(place, old, false);
-        } else {
-            self.reclaim.note(1, 0);
-            self.insert(db, slot, key, record);
-            self.undo.push(Undo::Pushed { db, slot });
+        self.find_hashed(db, slot, hash, key).ok_or(slot)
+    }
+
+    fn put_at(&mut self, db: usize, key: &[u8], found: Result<Place, u16>, record: Record) {
+        match found {
+            Ok(place) => {
+                let old = self.exchange(place, record);
+                self.keep_old(place, old, false);
+            }
+            Err(slot) => {
+                self.reclaim.note(1, 0);
+                self.insert(db, slot, key, record);
+                self.undo.push(Undo::Pushed { db, slot });
+            }
         }
     }
 

@@ -17,7 +17,7 @@ pub(crate) const STRING_BYTES_MAX: usize = 512 << 20;
 /// Strings up to this length need no allocation.
 const SHORT_BYTES_MAX: usize = 22;
 /// Strings up to this length stand among their slot's items.
-const INLINE_STRING_MAX: usize = 256;
+pub(crate) const INLINE_STRING_MAX: usize = 256;
 /// So do hashes, sets and sorted sets up to this one, which cost an allocation and 40 bytes more elsewhere. A change writes all of it anew.
 const INLINE_PACKED_MAX: usize = 512;
 /// Redis keeps strings up to this length in one piece with their header.
@@ -222,6 +222,7 @@ impl Value {
     }
 
     /// Nobody needs it any more: what takes long to free is freed later.
+    #[inline]
     pub(crate) fn bury(self, grave: &mut Grave) {
         match self {
             Self::List(List::Large(list)) => grave.bury(list.into_elements()),
@@ -527,11 +528,9 @@ impl Record {
         Self { value, expires_at, changed: revision, granted: revision, is_lock: false }
     }
 
-    /// The item that it is at this key.
-    pub(crate) const fn with_key<'a>(&'a self, key: &'a [u8]) -> ItemRef<'a> {
+    pub(crate) const fn as_ref(&self) -> RecordRef<'_> {
         let Self { expires_at, changed, granted, is_lock, .. } = *self;
-        let value = ValueRef::Held(&self.value);
-        ItemRef { key, record: RecordRef { value, expires_at, changed, granted, is_lock } }
+        RecordRef { value: ValueRef::Held(&self.value), expires_at, changed, granted, is_lock }
     }
 }
 
@@ -549,7 +548,7 @@ impl RecordRef<'_> {
 
 impl Item {
     pub(crate) fn as_ref(&self) -> ItemRef<'_> {
-        self.record.with_key(&self.key)
+        ItemRef { key: &self.key, record: self.record.as_ref() }
     }
 }
 

@@ -383,11 +383,36 @@ impl SlotMut<'_> {
 
     /// Gives an item other contents; answers those that it had.
     pub(crate) fn replace(&mut self, position: usize, mut record: Record) -> Record {
+        let record = &mut record;
+        self.replace_by(position, move |held| Parts::of(record, held))
+    }
+
+    /// The same with a string that is short enough to stand in the heap.
+    pub(crate) fn replace_by_string(&mut self, position: usize, record: RecordRef<'_>) -> Record {
+        let RecordRef { value, expires_at, changed, granted, is_lock } = record;
+        let value = Ok(Inline::String(value.flat()));
+        self.replace_by(position, |_| Parts {
+            key: &[],
+            expires_at,
+            changed,
+            granted,
+            is_lock,
+            value,
+            size: 0,
+        })
+    }
+
+    /// The new contents are made when the old ones are out of what is held: so they get the same number there.
+    fn replace_by<'v>(
+        &mut self,
+        position: usize,
+        make: impl FnOnce(&mut Option<Box<Held>>) -> Parts<'v>,
+    ) -> Record {
         let (index, slot, heap) = self.split();
         let place = index.place(position);
         let before = Parts::read(heap.at(place)).unwrap_or(Parts::FAILED);
         let (old, layout) = (before.take(&mut slot.held), before.layout());
-        let new = Parts::of(&mut record, &mut slot.held);
+        let new = make(&mut slot.held);
         if new.fits(layout) {
             new.write_over(layout, heap.at_mut(place));
         } else {

@@ -77,6 +77,7 @@ pub(crate) enum Undo {
 
 impl Undo {
     /// Bytes that it keeps for itself, and those of a tree that it may share with the state.
+    #[inline]
     fn bytes(&self) -> (u64, u64) {
         let (kept, shared) = match self {
             Self::Replaced { old, is_changed, .. } => {
@@ -108,6 +109,8 @@ impl UndoList {
         self.list.len()
     }
 
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // its kind is known where it is made, and so it is written once
     pub(crate) fn push(&mut self, undo: Undo) {
         let (kept, shared) = undo.bytes();
         self.kept += kept;

@@ -7,7 +7,7 @@ use super::{Keyspace, Place, WHOLE};
 use crate::digest::{chunk_terms, facts_term};
 use crate::expiry::Deadline;
 use crate::hash::hash_of;
-use crate::record::{Item, ItemRef, NEVER, Record};
+use crate::record::{Item, ItemRef, NEVER, Record, RecordRef};
 
 /// What an item adds to the sums of its database.
 struct Share {
@@ -32,13 +32,24 @@ impl Share {
 }
 
 impl Keyspace {
-    /// Gives an item other contents; answers those that it had. As `leave` and `join` around the change would, but what stays is left alone.
+    /// Gives an item other contents; answers those that it had.
     pub(super) fn exchange(&mut self, place: Place, record: Record) -> Record {
+        let terms = self.account(place, record.as_ref());
+        let old = self.slot_mut(place).replace(place.position, record);
+        self.settle(place, terms);
+        old
+    }
+
+    /// An item is about to get these contents: as `leave` and `join` around the change, but what stays is left alone. Answers by how much the
+    /// digest changes, for `settle`.
+    #[inline]
+    #[must_use]
+    pub(super) fn account(&mut self, place: Place, record: RecordRef<'_>) -> u128 {
         let database = &mut self.databases[place.db];
         database.freeze(place.slot, Some(place.position));
         let slot = database.slots.at(place.slot);
         let old = slot.item(place.position);
-        let new = record.with_key(old.key);
+        let new = ItemRef { key: old.key, record };
         let (before, after) =
             (Share::of(&mut self.scratch, &old, WHOLE), Share::of(&mut self.scratch, &new, WHOLE));
         self.work.touch(after.hashed_bytes);
@@ -51,9 +62,7 @@ impl Keyspace {
             database.deadlines.add(deadline(record.expires_at));
         }
         database.deadlines.exchange_fields(&old, &new);
-        let old = database.slots.at_mut(place.slot).replace(place.position, record);
-        self.settle(place, after.terms.wrapping_sub(before.terms));
-        old
+        after.terms.wrapping_sub(before.terms)
     }
 
     /// Takes an item's share out of deadlines and memory, before it changes in the bytes `from..to`. Answers its terms of the digest, which
@@ -93,7 +102,7 @@ impl Keyspace {
     }
 
     /// An item has changed, and the digest does by so much.
-    fn settle(&mut self, place: Place, terms: u128) {
+    pub(super) fn settle(&mut self, place: Place, terms: u128) {
         let database = &mut self.databases[place.db];
         database.add_terms(place.slot, terms);
         database.slots.close_up(place.slot, self.hash_key);

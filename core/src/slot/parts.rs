@@ -71,6 +71,7 @@ impl<'a> Parts<'a> {
     };
 
     /// The item's contents, taken out of what is held; its bytes still stand there.
+    #[inline]
     pub(super) fn take(&self, held: &mut Option<Box<Held>>) -> Record {
         let Self { expires_at, changed, granted, is_lock, .. } = *self;
         let value = match self.value {
