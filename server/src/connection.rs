@@ -415,6 +415,7 @@ mod tests {
     use crate::config::Config;
     use crate::resp::Protocol;
     use crate::shell::Shell;
+    use crate::turns;
 
     type Shared = SharedShell<SystemClock>;
 
@@ -531,5 +532,22 @@ mod tests {
         let reader = shell.spare_reader.as_ref().expect("it was passed on");
         assert!(reader.input.capacity() <= 2 * READ_BYTES, "{}", reader.input.capacity());
         assert!(reader.decoder.words_capacity() < 9000);
+    }
+
+    /// Writes that come turn after turn share a parcel, but not without end; one that comes alone waits for a single turn.
+    #[tokio::test]
+    async fn writes_gather_while_more_come() {
+        for (writes, turns) in [(1, 1), (3, 3), (100, turns::GATHERING_TURNS_MAX)] {
+            let shell = shell();
+            let (mut one, _other) = (connect(&shell), connect(&shell));
+            let mut gathering = std::pin::pin!(turns::gather(&shell, std::time::Duration::MAX));
+            let ended = (0..100).find(|turn| {
+                if *turn < writes {
+                    say(&mut one, b"SET key value\r\n");
+                }
+                gathering.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
+            });
+            assert_eq!(ended, Some(turns));
+        }
     }
 }

@@ -53,6 +53,7 @@ mod settings;
 mod shell;
 mod snapshots;
 mod tracking;
+mod turns;
 mod watching;
 mod wishes;
 

@@ -17,7 +17,7 @@ use steadfast_replication::gateway::{CHANNEL_MESSAGES_MAX, Outlet, Status};
 use steadfast_replication::ports::{Clock, Disk, Net};
 use steadfast_replication::storage::Workers;
 use tokio::runtime::{Builder, LocalOptions};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local, yield_now};
 
 use crate::config::Config;
@@ -27,7 +27,7 @@ use crate::metrics::{self, Question};
 use crate::migration::{Predecessor, serve_first};
 use crate::process::Process;
 use crate::shell::{SharedShell, Shell};
-use crate::{housekeeping, reclaim, restore, snapshots};
+use crate::{housekeeping, reclaim, restore, snapshots, turns};
 
 /// After this a turn takes no more of what replication hands over: much may have gathered behind a state that was put in place.
 const TURN_MAX: Duration = Duration::from_millis(1);
@@ -164,7 +164,7 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
         tasks.spawn_local(serve_first(Rc::clone(&shell), predecessor));
     }
     tasks.spawn_local(receive(Rc::clone(&shell), outlet_received));
-    tasks.spawn_local(flush_turns(Rc::clone(&shell), Rc::clone(&wakes.flush)));
+    tasks.spawn_local(turns::flush(Rc::clone(&shell), Rc::clone(&wakes.flush)));
     tasks.spawn_local(housekeeping::keep_house(Rc::clone(&shell)));
     tasks.spawn_local(snapshots::write(Rc::clone(&shell), Rc::clone(&wakes.snapshot)));
     tasks.spawn_local(reclaim::go_on(Rc::clone(&shell), Rc::clone(&wakes.reclaim)));
@@ -288,17 +288,4 @@ async fn receive<C: Clock>(shell: SharedShell<C>, mut outlet: mpsc::Receiver<Out
         }
     }
     shell.borrow_mut().replication_gone();
-}
-
-/// Ends each turn of the event loop in which requests came: hands them over together.
-async fn flush_turns<C: Clock>(shell: SharedShell<C>, wanted: Rc<Notify>) {
-    loop {
-        let has_more = shell.borrow().must_tend_copies();
-        if has_more {
-            yield_now().await; // others have their turn between two pieces
-        } else {
-            wanted.notified().await;
-        }
-        shell.borrow_mut().flush();
-    }
 }

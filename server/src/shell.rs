@@ -348,9 +348,7 @@ impl<C: Clock> Shell<C> {
         self.leave_departed();
         self.tend_copies();
         self.tell_wishes();
-        if let Some(round) = self.rounds.begin() {
-            self.send(Intake::Read { round });
-        }
+        self.begin_read_round();
         let underway_max =
             if self.is_alone() { PARCELS_UNDERWAY_ALONE } else { PARCELS_UNDERWAY_CLUSTER };
         let is_served = self.serving && self.restore.is_none() && self.status.leader_id() != 0;
@@ -392,6 +390,13 @@ impl<C: Clock> Shell<C> {
     }
 
     // ---- reads -----------------------------------------------------------------------------------------------
+
+    /// Asks for the index of the reads that have joined the next round, if there are any.
+    pub(crate) fn begin_read_round(&mut self) {
+        if let Some(round) = self.rounds.begin() {
+            self.send(Intake::Read { round });
+        }
+    }
 
     /// A read that can't run at once takes its place: it waits for its index to be applied, or joins the next round for one.
     pub(crate) fn enqueue_read(&mut self, client: &Rc<Client>, mut read: WaitingRead) {
@@ -635,7 +640,11 @@ impl<C: Clock> Shell<C> {
         self.reclaim();
         self.tell_room(passed);
         self.watch_room();
-        self.flush();
+        if self.batches.has_waiting() {
+            self.wakes.flush.notify_one(); // behind the replies, to which more writes may come at once
+        } else {
+            self.flush();
+        }
         self.close_log();
     }
 
