@@ -1,4 +1,4 @@
-//! What is kept in step with every change of an item: the digest, the estimate of memory, the deadlines, and what a snapshot under way needs.
+//! What is kept in step with every change of an item: the digest, the estimate of memory, the deadlines, and what a snapshot needs.
 //! Leaves nothing in the undo list: changes and their inverses both come through here.
 
 use alloc::vec::Vec;
@@ -40,8 +40,8 @@ impl Keyspace {
         old
     }
 
-    /// An item is about to get these contents: as `leave` and `join` around the change, but what stays is left alone. Answers by how much the
-    /// digest changes, for `settle`.
+    /// An item is about to get these contents: as `leave` and `join` around the change, but what stays is left alone. Answers by how much
+    /// the digest changes, for `settle`.
     #[inline]
     #[must_use]
     pub(super) fn account(&mut self, place: Place, record: RecordRef<'_>) -> u128 {

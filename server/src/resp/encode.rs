@@ -94,7 +94,7 @@ fn head(out: &mut Vec<u8>, mark: u8, value: i64) {
     match value {
         0..10 => out.extend_from_slice(&[mark, digit(value), b'\r', b'\n']),
         10..100 => {
-            out.extend_from_slice(&[mark, digit(value / 10), digit(value % 10), b'\r', b'\n'])
+            out.extend_from_slice(&[mark, digit(value / 10), digit(value % 10), b'\r', b'\n']);
         }
         _ => {
             out.push(mark);
