@@ -5,6 +5,7 @@
 
 use std::future::poll_fn;
 use std::io::ErrorKind;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -18,6 +19,7 @@ use steadfast_core::mark::{self, Mark};
 use steadfast_core::reply::Reply;
 use steadfast_replication::ports::Clock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::yield_now;
 
 use crate::activity::Traffic;
 use crate::client::Client;
@@ -62,7 +64,9 @@ pub(crate) async fn serve_client<S: AsyncRead + AsyncWrite + Unpin, C: Clock>(
     let traffic = Rc::clone(&shell.borrow().activity.traffic);
     let mut connection =
         Connection { shell, client, stream, traffic, reader: None, holds: 0, ended: false };
-    poll_fn(|context| connection.poll(context)).await;
+    while poll_fn(|context| connection.poll(context)).await.is_continue() {
+        yield_now().await; // a task that woke itself would run again before any socket is looked at
+    }
 }
 
 /// Tells a client that is not taken on why, as Redis does.
@@ -134,7 +138,8 @@ impl Reader {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    /// Breaks when the connection ends, and continues when all others are to have their turn first.
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         self.client.line.borrow_mut().sleep(context.waker());
         if self.client.dump.borrow().is_some() {
             return self.send_dump(context);
@@ -143,14 +148,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
             let fresh = self.client.line.borrow().output.is_empty();
             let held_up = self.run_commands();
             if self.client.line.borrow().overrun {
-                return Poll::Ready(()); // its client does not take its replies, or has missed some: nothing more is sent
+                return Poll::Ready(Break(())); // its client does not take its replies, or has missed some: nothing more is sent
             }
             if self.hold_output(context, fresh) {
                 self.rest();
                 return Poll::Pending;
             }
             if self.write(context).is_err() {
-                return Poll::Ready(());
+                return Poll::Ready(Break(()));
             }
             let resumes = self.client.line.borrow_mut().resumes();
             if resumes {
@@ -165,7 +170,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                 continue; // output has left: commands that wait in the buffer can run
             }
             if (closing || self.ended && !held_up) && !owed && drained {
-                return Poll::Ready(());
+                return Poll::Ready(Break(()));
             }
             let held_back = self.client.held_back.get();
             let waits = owed && (self.client.may_wait.get().is_some() || self.client.awaits.get());
@@ -173,12 +178,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                 match self.read_waiting(context) {
                     Poll::Ready(Ok(true)) => continue,
                     Poll::Ready(Ok(false)) => self.ended = true,
-                    Poll::Ready(Err(_)) => return Poll::Ready(()),
+                    Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
                     Poll::Pending => {}
                 }
                 let has_all = held_back && !owed && drained;
                 if self.ended && (has_all || self.client.session.borrow().blocked) {
-                    return Poll::Ready(()); // nobody would hear what it gets
+                    return Poll::Ready(Break(())); // nobody would hear what it gets
                 }
             }
             if !open || self.ended {
@@ -188,7 +193,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
             match self.read(context) {
                 Poll::Ready(Ok(true)) => {}
                 Poll::Ready(Ok(false)) => self.ended = true,
-                Poll::Ready(Err(_)) => return Poll::Ready(()),
+                Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
                 Poll::Pending => {
                     self.rest();
                     return Poll::Pending;
@@ -198,9 +203,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
     }
 
     /// Sends the state instead of replies, a piece when the one before has left, and then ends the connection.
-    fn send_dump(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    fn send_dump(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         if self.client.line.borrow().overrun || self.write(context).is_err() {
-            return Poll::Ready(());
+            return Poll::Ready(Break(()));
         }
         let more = {
             let mut line = self.client.line.borrow_mut();
@@ -216,8 +221,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
         if more != Ok(true) {
             *self.client.dump.borrow_mut() = None; // what is left leaves as replies do
         }
-        context.waker().wake_by_ref(); // behind all others that are ready
-        Poll::Pending
+        Poll::Ready(Continue(()))
     }
 
     /// Passes the reader on if nothing is left in it.
@@ -295,10 +299,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
     fn hold_output(&mut self, context: &Context<'_>, fresh: bool) -> bool {
         let line = self.client.line.borrow();
         let may_take_long = self.client.may_wait.get().is_some() || self.client.awaits.get();
-        let awaits_more =
-            (1..HOLDS_MAX).contains(&self.holds) && !line.is_empty() && !may_take_long;
+        let awaits_more = !line.is_empty() && !may_take_long && self.shell.borrow().is_alone();
         let held = (1..=OUTPUT_BYTES_HELD).contains(&line.output.len())
-            && (fresh || awaits_more && self.shell.borrow().is_alone());
+            && (fresh || awaits_more && (1..HOLDS_MAX).contains(&self.holds));
+        if held && fresh && awaits_more {
+            self.shell.borrow_mut().is_output_held = true;
+        }
         self.holds = if held { self.holds + 1 } else { 0 };
         if held {
             context.waker().wake_by_ref();
@@ -549,5 +555,16 @@ mod tests {
             });
             assert_eq!(ended, Some(turns));
         }
+    }
+
+    /// Replies that are held for a write would leave without it if that waited for another turn.
+    #[tokio::test]
+    async fn nothing_gathers_while_output_is_held() {
+        let shell = shell();
+        shell.borrow().status.set_sole_voter(true);
+        let (mut one, _other) = (connect(&shell), connect(&shell));
+        say(&mut one, b"CLIENT ID\r\nSET key value\r\n");
+        let gathering = std::pin::pin!(turns::gather(&shell, std::time::Duration::MAX));
+        assert!(gathering.poll(&mut Context::from_waker(Waker::noop())).is_ready());
     }
 }

@@ -95,6 +95,8 @@ pub(crate) struct Shell<C> {
     /// When connections were last looked at for buffers that they do not use.
     pub(crate) idle_looked: Duration,
     pub(crate) batches: Batches<Owner>,
+    /// A connection holds replies back for a write that has no number yet: that is not to wait for others.
+    pub(crate) is_output_held: bool,
     rounds: Rounds<Owner>,
     /// Who is owed the reply of a request that waits for a key.
     pub(crate) waiting: Waiting,
@@ -179,6 +181,7 @@ impl<C: Clock> Shell<C> {
             spare_reader: None,
             idle_looked: started,
             batches: Batches::new(),
+            is_output_held: false,
             rounds: Rounds::new(),
             waiting: Waiting::new(),
             awaiting: Awaiting::default(),
@@ -342,6 +345,7 @@ impl<C: Clock> Shell<C> {
 
     /// Ends a turn: begins a read round and numbers waiting requests, as far as the bounds let them go.
     pub(crate) fn flush(&mut self) {
+        self.is_output_held = false;
         if self.shutdown_asked {
             self.begin_shutdown();
         }

@@ -38,7 +38,8 @@ pub(crate) async fn gather<C: Clock>(shell: &SharedShell<C>, until: Duration) {
             let mut shell = shell.borrow_mut();
             let before = std::mem::replace(&mut bytes, shell.batches.waiting_bytes());
             let grows = before < bytes && bytes < PARCEL_BYTES_MAX;
-            if !grows || shell.clients.len() < 2 || shell.clock.monotonic() > until {
+            let is_urgent = shell.is_output_held || shell.clock.monotonic() > until;
+            if !grows || is_urgent || shell.clients.len() < 2 {
                 return;
             }
             shell.begin_read_round(); // reads gain nothing by waiting
