@@ -143,8 +143,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         "set" | "incr" | "hset" | "zadd" | "lpush" | "rpop" | "eval" => node.run(times, &own),
         "encode" => {
+            let mut batch = Vec::new();
             for _ in 0..times / BATCH {
-                let mut batch = Vec::new();
+                batch.clear(); // a node keeps its room, too
                 for _ in 0..BATCH {
                     let command = [&b"SET"[..], b"key:000000000005", value.as_bytes()];
                     push_command(&mut batch, 7, UnixMillis(u64::MAX), 0, &command);
