@@ -22,6 +22,7 @@ and times are this machine's at this moment. `null` is Steadfast's GET against a
 each answer, what a sync of the disk takes stands above."""
 
 import argparse
+import collections
 import itertools
 import json
 import math
@@ -255,7 +256,10 @@ def commands(arguments, top, fsync, names=None):
 def shares(recorded, by):
     """Percent of all samples by `dso` or by `symbol`, the largest first."""
     report = subprocess.run(["perf", "report", "--input", recorded, "--stdio", "--sort", by], check=True, capture_output=True, text=True).stdout
-    return {name: float(share) for share, name in re.findall(r"^ *([\d.]+)% +(\S.*?)(?:  .*)?$", report, re.MULTILINE)}
+    found = collections.Counter()
+    for share, name in re.findall(r"^ *([\d.]+)% +(\S.*?)(?:  .*)?$", report, re.MULTILINE):
+        found[name] += float(share)  # copies of a generic function have one name
+    return dict(found.most_common())
 
 
 def profile(arguments, top):
