@@ -93,6 +93,20 @@ fn batches(command: impl Fn(usize) -> Vec<String>) -> Vec<Vec<u8>> {
     (0..KEYS).step_by(BATCH).map(batch).collect()
 }
 
+/// Makes entries of so many requests.
+fn encode_entries(times: usize, value: &str) {
+    let mut batch = Vec::new();
+    for _ in 0..times / BATCH {
+        batch.clear(); // a node keeps its room, too
+        for _ in 0..BATCH {
+            let command = [&b"SET"[..], b"key:000000000005", value.as_bytes()];
+            push_command(&mut batch, 7, UnixMillis(u64::MAX), 0, &command);
+        }
+        let parcel = encode_parcel(1, 1, 1, Part::Whole, &batch);
+        black_box(encode_entry(Stamp { time: NOW, seed: 5 }, [&parcel[..]]));
+    }
+}
+
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let name = arguments.next().ok_or("usage: hot_paths NAME TIMES")?;
@@ -142,18 +156,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             }
         }
         "set" | "incr" | "hset" | "zadd" | "lpush" | "rpop" | "eval" => node.run(times, &own),
-        "encode" => {
-            let mut batch = Vec::new();
-            for _ in 0..times / BATCH {
-                batch.clear(); // a node keeps its room, too
-                for _ in 0..BATCH {
-                    let command = [&b"SET"[..], b"key:000000000005", value.as_bytes()];
-                    push_command(&mut batch, 7, UnixMillis(u64::MAX), 0, &command);
-                }
-                let parcel = encode_parcel(1, 1, 1, Part::Whole, &batch);
-                black_box(encode_entry(Stamp { time: NOW, seed: 5 }, [&parcel[..]]));
-            }
-        }
+        "encode" => encode_entries(times, &value),
         "log" => {
             let payload: bytes::Bytes = vec![7; 100 * BATCH].into();
             let entry = |index| LogEntry { index, term: 1, kind: 0, payload: payload.clone() };
