@@ -534,22 +534,26 @@ impl<'a> Reader<'a> {
         Some(word)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], EntryError> {
-        let (head, rest) = self.rest.split_first_chunk::<N>().ok_or(EntryError::Truncated)?;
+    /// A number of so many bytes. They are in no result before it is one: there they would stand askew, and be shifted about.
+    #[inline]
+    fn number<const N: usize, T>(&mut self, of: fn([u8; N]) -> T) -> Result<T, EntryError> {
+        let Some((head, rest)) = self.rest.split_first_chunk() else {
+            return Err(EntryError::Truncated);
+        };
         self.rest = rest;
-        Ok(*head)
+        Ok(of(*head))
     }
 
     fn u8(&mut self) -> Result<u8, EntryError> {
-        self.array::<1>().map(|[byte]| byte)
+        self.number(u8::from_le_bytes)
     }
 
     fn u32(&mut self) -> Result<u32, EntryError> {
-        self.array().map(u32::from_le_bytes)
+        self.number(u32::from_le_bytes)
     }
 
     fn u64(&mut self) -> Result<u64, EntryError> {
-        self.array().map(u64::from_le_bytes)
+        self.number(u64::from_le_bytes)
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], EntryError> {
@@ -674,7 +678,7 @@ impl<'a> Reader<'a> {
         let mut body = Reader { rest: self.bytes()? };
         let op = match body.u8()? {
             1 => {
-                let cluster_id = u128::from_le_bytes(body.array()?);
+                let cluster_id = body.number(u128::from_le_bytes)?;
                 let hash_key = [body.u64()?, body.u64()?];
                 let (settings, users) = body.first_state();
                 Op::Bootstrap { cluster_id, hash_key, settings, users }
