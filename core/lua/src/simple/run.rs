@@ -206,7 +206,7 @@ impl<'a, 'h> Run<'a, 'h> {
     }
 
     fn values(&mut self, expressions: &'a [Expression]) -> Option<Vec<Value<'a>>> {
-        expressions.iter().map(|expression| self.value(expression)).collect()
+        all(expressions.iter().map(|expression| self.value(expression)))
     }
 
     fn joined(&mut self, one: &Value<'a>, other: &Value<'a>) -> Option<Value<'a>> {
@@ -223,7 +223,7 @@ impl<'a, 'h> Run<'a, 'h> {
                 *text = Value::text(print_word(*number));
             }
         }
-        let argv: Vec<&[u8]> = texts.iter().map(Value::bytes).collect::<Option<_>>()?;
+        let argv = all(texts.iter().map(Value::bytes))?;
         let bytes: usize = argv.iter().map(|word| word.len()).sum();
         self.count(bytes)?;
         argv.first()?; // there is to be a command
@@ -292,6 +292,16 @@ impl<'a, 'h> Run<'a, 'h> {
             }
         })
     }
+}
+
+/// As `collect`, which does not know how many there are if one may be missing, and is slow for it.
+#[inline]
+fn all<T>(items: impl ExactSizeIterator<Item = Option<T>>) -> Option<Vec<T>> {
+    let mut all = Vec::with_capacity(items.len());
+    for item in items {
+        all.push(item?);
+    }
+    Some(all)
 }
 
 /// An element of a list. A number that is no place in it has none.
