@@ -76,6 +76,13 @@ fn parse_hex(text: &str) -> Option<(f64, bool)> {
     Some((value, value == 0.0 && mantissa != 0))
 }
 
+/// The integer that [`print_double`] prints for a double, if it prints one: most scores are.
+pub fn printed_as_int(value: f64) -> Option<i64> {
+    let whole = value as i64;
+    ((-INTEGER_MAX..=INTEGER_MAX).contains(&value) && value.to_bits() == (whole as f64).to_bits())
+        .then_some(whole)
+}
+
 /// A double as Redis 7.2 and later write it: the fewest digits that read back as the same one.
 pub fn print_double(value: f64) -> String {
     if value.is_nan() {
@@ -87,10 +94,8 @@ pub fn print_double(value: f64) -> String {
     if value == 0.0 {
         return String::from(if value.is_sign_negative() { "-0" } else { "0" });
     }
-    if (-INTEGER_MAX..=INTEGER_MAX).contains(&value)
-        && value.to_bits() == (value as i64 as f64).to_bits()
-    {
-        return (value as i64).to_string();
+    if let Some(whole) = printed_as_int(value) {
+        return whole.to_string();
     }
     let sign = if value < 0.0 { "-" } else { "" };
     let text = format!("{:e}", value.abs());

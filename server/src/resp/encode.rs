@@ -1,6 +1,6 @@
 //! Replies as bytes; and commands, for where this program is the client.
 
-use steadfast_core::number::{print_double, push_int};
+use steadfast_core::number::{print_double, printed_as_int, push_int};
 use steadfast_core::reply::Reply;
 
 use super::Protocol;
@@ -51,10 +51,7 @@ pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
                 encode(value, protocol, out);
             }
         }
-        Reply::Double(value) => {
-            let text = print_double(*value);
-            if resp3 { line(out, b',', text.as_bytes()) } else { bulk(out, text.as_bytes()) }
-        }
+        Reply::Double(value) => double(out, *value, resp3),
         Reply::Bool(value) if resp3 => {
             out.extend_from_slice(if *value { b"#t\r\n" } else { b"#f\r\n" });
         }
@@ -72,6 +69,20 @@ pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
 pub fn encode_command<W: AsRef<[u8]>>(words: &[W], out: &mut Vec<u8>) {
     head(out, b'*', words.len() as i64);
     words.iter().for_each(|word| bulk(out, word.as_ref()));
+}
+
+fn double(out: &mut Vec<u8>, value: f64, resp3: bool) {
+    match printed_as_int(value) {
+        Some(whole) if resp3 => head(out, b',', whole),
+        Some(whole) => {
+            let digits = whole.unsigned_abs().checked_ilog10().unwrap_or(0) + 1;
+            head(out, b'$', i64::from(digits) + i64::from(whole < 0));
+            push_int(out, whole);
+            out.extend_from_slice(b"\r\n");
+        }
+        None if resp3 => line(out, b',', print_double(value).as_bytes()),
+        None => bulk(out, print_double(value).as_bytes()),
+    }
 }
 
 fn verbatim(out: &mut Vec<u8>, format: [u8; 3], text: &[u8]) {
@@ -114,4 +125,21 @@ fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     head(out, b'$', bytes.len() as i64);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whole_doubles_are_written_as_they_print() {
+        let near_powers =
+            (0..20).flat_map(|power| [-1.0, 0.0, 0.5].map(|more| 10_u64.pow(power) as f64 + more));
+        for value in near_powers.flat_map(|value| [value, -value]) {
+            let (text, mut out) = (print_double(value), Vec::new());
+            encode(&Reply::Double(value), Protocol::Resp2, &mut out);
+            encode(&Reply::Double(value), Protocol::Resp3, &mut out);
+            assert_eq!(out, format!("${}\r\n{text}\r\n,{text}\r\n", text.len()).as_bytes());
+        }
+    }
 }
