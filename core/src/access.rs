@@ -1,5 +1,6 @@
 //! How commands reach the state: `View` for reads, `Txn` for writes. Handlers see nothing else.
 
+mod estimating;
 mod functions;
 mod prefetching;
 mod scripting;
@@ -20,7 +21,6 @@ use crate::entry::By;
 use crate::error::{ReplyError, Result};
 use crate::events::Class;
 use crate::hash::SLOTS;
-use crate::hyperloglog::Estimates;
 use crate::keyspace::{Keyspace, Place};
 use crate::pubsub::{Kind, Subscriber};
 use crate::record::{CollectionRef, ItemRef, NEVER, Value, ValueRef};
@@ -252,11 +252,6 @@ impl<'a> View<'a> {
     /// Where a command counts what it walks over, if that does not show in its reply: a script pays for it.
     pub(crate) const fn work(&self) -> &'a Work {
         &self.keyspace.work
-    }
-
-    /// What this replica has counted lately.
-    pub(crate) const fn estimates(&self) -> &'a Estimates {
-        &self.keyspace.estimates
     }
 
     /// The collection at `key`, whatever its type.

@@ -53,21 +53,39 @@ pub(crate) type Registers = [u8; REGISTERS];
 /// Estimates that were made lately, each with the digest of the string: who counts again gets the same. Redis writes them into the string,
 /// which a read may not do here. Not part of the state.
 #[derive(Debug, Default)]
-pub(crate) struct Estimates([Cell<Option<(u128, u64)>>; 16]);
+pub(crate) struct Estimates {
+    by_digest: Remembered,
+    /// Who finds one here need not even read the string.
+    by_version: Remembered,
+}
+
+#[derive(Debug, Default)]
+struct Remembered([Cell<Option<(u128, u64)>>; 16]);
+
+impl Remembered {
+    fn get_or(
+        &self,
+        name: u128,
+        make: impl FnOnce() -> Result<u64, Damaged>,
+    ) -> Result<u64, Damaged> {
+        let place = &self.0[name as usize % self.0.len()];
+        match place.get() {
+            Some((own, known)) if own == name => Ok(known),
+            _ => make().inspect(|made| place.set(Some((name, *made)))),
+        }
+    }
+}
 
 impl Estimates {
-    /// How many different elements were added to this one, about.
-    pub(crate) fn of(&self, bytes: &[u8]) -> Result<u64, Damaged> {
-        let digest = xxh3_128(bytes);
-        let place = &self.0[digest as usize % self.0.len()];
-        if let Some((_, known)) = place.get().filter(|(own, _)| *own == digest) {
-            return Ok(known);
-        }
-        let mut registers = NO_REGISTERS;
-        merge(&mut registers, bytes)?;
-        let made = estimate(&registers);
-        place.set(Some((digest, made)));
-        Ok(made)
+    /// How many different elements were added to this one, about. Other bytes have another `version`.
+    pub(crate) fn of(&self, bytes: &[u8], version: u128) -> Result<u64, Damaged> {
+        self.by_version.get_or(version, || {
+            self.by_digest.get_or(xxh3_128(bytes), || {
+                let mut registers = NO_REGISTERS;
+                merge(&mut registers, bytes)?;
+                Ok(estimate(&registers))
+            })
+        })
     }
 }
 
@@ -428,7 +446,10 @@ mod tests {
                 assert!(is_one(&bytes));
                 assert!(registers(&bytes) == registers(&dense));
                 let estimate = estimate(&registers(&bytes));
-                assert_eq!([(); 2].map(|()| estimates.of(&dense)), [Ok(estimate); 2]);
+                assert_eq!(
+                    [0, 0, 1].map(|later| estimates.of(&dense, xxh3_128(&dense) ^ later)),
+                    [Ok(estimate); 3]
+                );
                 let estimate = estimate as f64;
                 assert!((estimate / f64::from(count) - 1.0).abs() < 0.03, "{estimate} of {count}");
             }

@@ -154,7 +154,7 @@ fn pfcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let keys = args.rest();
     if let [key] = keys {
         view.work().touch(2 * sketch::NO_REGISTERS.len()); // also where the estimate is known: that is not part of the state
-        let count = stored(view, key)?.map(|bytes| view.estimates().of(&bytes)).transpose()?;
+        let count = stored(view, key)?.map(|bytes| view.estimate(key, &bytes)).transpose()?;
         return Ok(Reply::Int(count.unwrap_or(0) as i64));
     }
     let mut registers = sketch::NO_REGISTERS;
