@@ -214,6 +214,21 @@ mod tests {
         }
     }
 
+    /// Work may also say that it has changed nothing, or panic behind its changes.
+    fn change_or_fail(keyspace: &mut Keyspace, place: Place, rng: &mut Rng) {
+        extern crate std;
+        let (is_seen, end) = (rng.below(5) > 0, rng.below(8));
+        let _ = std::panic::catch_unwind(core::panic::AssertUnwindSafe(|| {
+            keyspace.change_as(place, is_seen, |value| {
+                change(value, rng);
+                if end == 0 {
+                    std::panic::resume_unwind(alloc::boxed::Box::new(()));
+                }
+                ((), end > 1)
+            });
+        }));
+    }
+
     /// A frame of some commands by chance, as a script makes one.
     fn frame(keyspace: &mut Keyspace, rng: &mut Rng) {
         let commands = if rng.below(9) == 0 { 30 } else { 4 };
@@ -242,7 +257,7 @@ mod tests {
                         let bytes = word(rng);
                         keyspace.overwrite(place, rng.below(20) as usize, &bytes);
                     } else {
-                        keyspace.change(place, |value| (change(value, rng), true));
+                        change_or_fail(keyspace, place, rng);
                     }
                 }
                 (5, None) => keyspace.set(db, &key, Value::string(&word(rng)), 40),
@@ -353,6 +368,18 @@ mod tests {
             }
             ((), true)
         });
+    }
+
+    /// Writes wait where a snapshot keeps too much.
+    #[test]
+    fn a_snapshot_keeps_nothing_for_work_that_changes_nothing() {
+        let fields: Vec<_> = (0..2000_u32).map(u32::to_le_bytes).collect();
+        let (mut keyspace, place) = large_hash(&fields);
+        keyspace.freeze();
+        keyspace.change(place, |_| ((), false));
+        assert_eq!(keyspace.frozen_bytes(), 0);
+        overwrite(&mut keyspace, place, &fields[..1]);
+        assert!(keyspace.frozen_bytes() > 0);
     }
 
     /// Who goes on and on leaves no more behind than one command, whatever it leaves.

@@ -2,6 +2,7 @@
 //! estimate in step, and leaves its exact inverse in the undo list. Knows nothing of commands.
 
 mod bookkeeping;
+mod changing;
 mod ending;
 mod libraries;
 mod people;
@@ -24,7 +25,7 @@ use crate::access::DATABASES;
 use crate::accesses::Accesses;
 use crate::acl::Acl;
 use crate::canary::{Canary, is_planted};
-use crate::collections::Grave;
+use crate::collections::{Grave, Journal};
 use crate::deletions::Deletions;
 use crate::digest::{changes_form, deletion_term};
 use crate::eviction::Room;
@@ -43,7 +44,7 @@ use crate::slots::{KEYS_PER_DATABASE, Slots};
 use crate::snapshot::{Frozen, Written};
 use crate::stamp::UnixMillis;
 use crate::telling::Telling;
-use crate::undo::{Undo, UndoList};
+use crate::undo::{Kept, Undo, UndoList};
 use crate::waiters::Waiters;
 use crate::work::Work;
 pub(crate) use prefetching::Intent;
@@ -93,6 +94,8 @@ pub(crate) struct Keyspace {
     pub(crate) pubsub: PubSub,
     pub(crate) acl: Acl,
     undo: UndoList,
+    /// What it needs of trees that were changed in place.
+    journal: Journal,
     /// Hashes of strings that the command being applied has changed in part: its undo list needs all that became of them.
     edited: BTreeSet<u64>,
     /// Values that it has given other names.
@@ -243,6 +246,7 @@ impl Keyspace {
             pubsub: PubSub::default(),
             acl: Acl::default(),
             undo: UndoList::default(),
+            journal: Journal::default(),
             edited: BTreeSet::new(),
             moved: Moved::default(),
             work: Work::default(),
@@ -305,6 +309,7 @@ impl Keyspace {
             }
         }
         self.undo.shrink();
+        self.journal.commit(&mut self.reclaim.grave);
         if !(self.edited.is_empty() && self.moved.is_empty()) {
             self.edited.clear();
             self.moved.clear();
@@ -407,7 +412,7 @@ impl Keyspace {
                 let terms = self.account(place, record);
                 let old = self.slot_mut(place).replace_by_string(place.position, record);
                 self.settle(place, terms);
-                self.keep_old(place, old, false);
+                self.keep_old(place, old, Kept::Whole);
             }
             _ => {
                 let value = Value::string(bytes);
@@ -437,7 +442,7 @@ impl Keyspace {
         match found {
             Ok(place) => {
                 let old = self.exchange(place, record);
-                self.keep_old(place, old, false);
+                self.keep_old(place, old, Kept::Whole);
             }
             Err(slot) => {
                 self.reclaim.note(1, 0);
@@ -456,16 +461,19 @@ impl Keyspace {
     }
 
     /// An item has got other contents than these.
-    fn keep_old(&mut self, place: Place, old: Record, is_changed: bool) {
+    fn keep_old(&mut self, place: Place, old: Record, kept: Kept) {
         let key = || self.databases[place.db].slots.at(place.slot).item(place.position).key;
         if self.is_passing(place.db, old.granted, key) {
+            if kept == Kept::Husk {
+                self.forgive_husk(place, &old.value);
+            }
             old.value.bury(&mut self.reclaim.grave);
             self.reclaim.settle(); // a script may do so a million times
         } else {
             if !self.moved.is_empty() {
                 self.moved.settle(place.db, key());
             }
-            self.undo.push(Undo::Replaced { place, old, is_changed });
+            self.undo.push(Undo::Replaced { place, old, kept });
         }
     }
 
@@ -551,52 +559,6 @@ impl Keyspace {
         let granted = self.item(place).record.granted;
         self.slot_mut(place).set_facts(place.position, (expires_at, changed, granted));
         self.join(place, (0, 0), left);
-    }
-
-    /// Changes a collection by `work`, which answers whether it has changed anything. It works on a copy, which costs little: should it
-    /// panic, nothing has happened. What was there before the command stays in the undo list, once however often the command changes it.
-    pub(crate) fn change<T>(
-        &mut self,
-        place: Place,
-        work: impl FnOnce(&mut Value) -> (T, bool),
-    ) -> T {
-        self.change_as(place, true, work)
-    }
-
-    /// The same, where who watches the key need not see it (`is_seen`): what a stream's groups know is none of its content.
-    pub(crate) fn change_as<T>(
-        &mut self,
-        place: Place,
-        is_seen: bool,
-        work: impl FnOnce(&mut Value) -> (T, bool),
-    ) -> T {
-        let mut value = self.item(place).record.value.to_value();
-        let before = reclaim::size(&value);
-        let (outcome, has_changed) = work(&mut value);
-        if !has_changed {
-            return outcome;
-        }
-        let revision = self.touch();
-        if is_seen {
-            self.tell_change_at(place);
-        }
-        let item = self.item(place);
-        let facts = (item.record.expires_at, item.record.changed, item.record.granted);
-        let (old, new) = (item.record.value.content(), value.content());
-        let (old, new) = (old.tree_size(), new.tree_size());
-        let (entries, bytes) = (old.0.abs_diff(new.0), old.1.abs_diff(new.1));
-        self.work.visit(entries);
-        self.work.write(bytes);
-        self.reclaim.note_change(before, reclaim::size(&value));
-        if old.0 > 0 {
-            self.work.rework();
-            self.undo.note_change(old.1.saturating_sub(new.1));
-        }
-        let (changed, granted) = if is_seen { (revision, revision) } else { (facts.1, facts.2) };
-        let new = Record { changed, granted, ..Record::new(value, facts.0, revision) };
-        let old = self.exchange(place, new);
-        self.keep_old(place, old, true);
-        outcome
     }
 
     /// Overwrites bytes of a string from `offset` on, zeroes in between; answers the new length.

@@ -152,6 +152,8 @@ impl Value {
         }
     }
 
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // few callers need all of it
     pub(crate) fn content(&self) -> Content<'_> {
         let entries = |tree, first, sum| Content::Entries { tree, first, sum, ends: None };
         match self {
@@ -219,6 +221,28 @@ impl Value {
             _ => [None; 3],
         };
         trees.into_iter().flatten()
+    }
+
+    /// The same, to be lent and restored.
+    #[inline]
+    pub(crate) fn trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
+        let one = |tree| [Some(tree), None, None];
+        let two = |[one, other]: [_; 2]| [Some(one), Some(other), None];
+        match self {
+            Self::List(List::Large(list)) => one(list.elements_mut()),
+            Self::Hash(hash) => match hash.form_mut() {
+                HashForm::Small(_) => Default::default(),
+                HashForm::Large(sorted) => one(sorted.entries_mut()),
+                HashForm::Timed(timed) => timed.trees_mut().map(Some),
+            },
+            Self::Set(Set::Boxed(boxed)) => match &mut **boxed {
+                BoxedSet::Ints(_) => Default::default(),
+                BoxedSet::Large(sorted) => one(sorted.entries_mut()),
+            },
+            Self::Zset(Zset::Large(zset)) => two(zset.trees_mut()),
+            Self::Stream(stream) => two(stream.trees_mut()),
+            _ => Default::default(),
+        }
     }
 
     /// Nobody needs it any more: what takes long to free is freed later.

@@ -427,6 +427,12 @@ impl SlotMut<'_> {
     /// The same for all but the value.
     pub(crate) fn set_facts(&mut self, position: usize, facts: (u64, u64, u64)) {
         let (expires_at, changed, granted) = facts;
+        let place = self.as_ref().index().place(position);
+        let before = self.as_ref().parts_at(place);
+        let layout = before.layout();
+        if (Parts { expires_at, changed, granted, ..before }).fits(layout) {
+            return layout.write_facts(facts, self.group.heap.at_mut(place));
+        }
         let mut bytes = self.group.heap.lend();
         let before = self.parts(position);
         let size = before.size;
@@ -496,8 +502,7 @@ impl SlotMut<'_> {
         heap.overwrite(place, &bytes);
     }
 
-    /// Of tests: what is held of an item, to be damaged.
-    #[cfg(test)]
+    /// An item's value, if it is held beside the heap.
     pub(crate) fn held_mut(&mut self, position: usize) -> Option<&mut Value> {
         let number = self.parts(position).value.err()?;
         self.held.as_mut()?.values.get_mut(number as usize)

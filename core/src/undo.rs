@@ -20,6 +20,17 @@ const DATABASE_BYTES: u64 = 2 << 20;
 /// What a change of a tree copies of it, if somebody else has the tree as well.
 const COPIED_BYTES: u64 = 2048;
 
+/// How a value is kept in whose place there is another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kept {
+    /// The two have nothing in common.
+    Whole,
+    /// The new one was made of it: trees share what has not changed.
+    Shared,
+    /// The new one has its trees, which the journal restores. It counts as much as a shared one: it may have come to be that.
+    Husk,
+}
+
 /// Inverses, applied in reverse order.
 #[derive(Debug)]
 pub(crate) enum Undo {
@@ -31,8 +42,7 @@ pub(crate) enum Undo {
     Replaced {
         place: Place,
         old: Record,
-        /// Whether the new value was made of the old one: trees share what has not changed.
-        is_changed: bool,
+        kept: Kept,
     },
     /// The key's deadline and last change were these.
     Retimed {
@@ -80,9 +90,10 @@ impl Undo {
     #[inline]
     fn bytes(&self) -> (u64, u64) {
         let (kept, shared) = match self {
-            Self::Replaced { old, is_changed, .. } => {
+            Self::Replaced { old, kept, .. } => {
                 let bytes = old.value.used_bytes() as u64;
-                let shares = *is_changed && matches!(old.value.content(), Content::Entries { .. });
+                let shares =
+                    *kept != Kept::Whole && matches!(old.value.content(), Content::Entries { .. });
                 if shares { (0, bytes) } else { (bytes, 0) }
             }
             Self::Removed { old, .. } => (old.as_ref().used_bytes(), 0),

@@ -1,7 +1,6 @@
 //! What has been deleted and is not freed yet. A tree of a million entries takes long to free: it is taken apart here, piece by piece,
 //! between turns. Nothing in here is part of the state.
 
-use alloc::rc::Rc;
 use alloc::vec::Vec;
 
 use super::tree::{Node, Tree};
@@ -11,7 +10,7 @@ const NODES_KEPT: usize = 64;
 
 /// See the file's head.
 #[derive(Debug, Default)]
-pub(crate) struct Grave(Vec<Rc<Node>>);
+pub(crate) struct Grave(Vec<Node>);
 
 impl Grave {
     /// Takes a tree that nobody needs any more.
@@ -20,8 +19,8 @@ impl Grave {
     }
 
     /// The same for a part of one.
-    pub(super) fn bury_node(&mut self, node: Rc<Node>) {
-        if Rc::strong_count(&node) == 1 {
+    pub(super) fn bury_node(&mut self, node: Node) {
+        if !node.is_shared() {
             self.0.push(node);
         }
     }
@@ -44,8 +43,14 @@ impl Grave {
     pub(crate) fn step(&mut self, nodes: usize) -> bool {
         for _ in 0..nodes {
             let Some(node) = self.0.pop() else { break };
-            if let Some(Node::Inner(children)) = Rc::into_inner(node) {
-                children.into_iter().for_each(|child| self.bury_node(child.node));
+            if let Node::Inner(children) = node {
+                self.0.extend(
+                    children
+                        .iter()
+                        .map(|child| &child.node)
+                        .filter(|node| !node.is_shared())
+                        .cloned(),
+                );
             }
         }
         if self.0.is_empty() {

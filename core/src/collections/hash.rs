@@ -88,7 +88,9 @@ impl<'a> HashRef<'a> {
     /// A field's deadline, or [`NEVER`]; none if there is no such field.
     pub(crate) fn deadline(self, field: &[u8]) -> Option<u64> {
         match self {
-            Self::Timed(timed, _) => self.get(field).map(|_| timed.deadline(field)),
+            Self::Timed(timed, now) => {
+                Some(timed.deadline(field)).filter(|at| timed.lasts(field, *at, now))
+            }
             _ => self.get(field).map(|_| NEVER),
         }
     }
@@ -231,7 +233,7 @@ impl Hash {
 
     /// Moves the deadline of a field that is there, or takes it away ([`NEVER`]).
     pub(crate) fn set_deadline(&mut self, field: &[u8], at: u64) {
-        if self.as_ref().get(field).is_none() {
+        if !matches!(self.form(), Form::Timed(_)) && self.as_ref().get(field).is_none() {
             return;
         }
         let is_small = self.is_small();

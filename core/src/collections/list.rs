@@ -72,6 +72,11 @@ impl Large {
         &self.elements
     }
 
+    /// For the journal alone: the sum does not follow.
+    pub(crate) const fn elements_mut(&mut self) -> &mut Tree {
+        &mut self.elements
+    }
+
     pub(crate) fn into_elements(self) -> Tree {
         self.elements
     }
@@ -151,9 +156,10 @@ impl Large {
 
     fn replace(&mut self, rank: usize, element: &[u8]) {
         let number = self.number(rank);
-        let old = self.elements.replace(rank, element);
-        let change = element_term(number, element).wrapping_sub(element_term(number, &old));
-        self.sum = self.sum.wrapping_add(change);
+        self.elements.replace(rank, element, &mut |old| {
+            self.sum = self.sum.wrapping_sub(element_term(number, old));
+        });
+        self.sum = self.sum.wrapping_add(element_term(number, element));
     }
 
     /// Removes everything from `rank` on.

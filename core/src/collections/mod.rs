@@ -28,7 +28,7 @@ pub(crate) use set::{Boxed as BoxedSet, Set, SetRef};
 pub(crate) use sorted::{Sorted, term as entry_term};
 pub(crate) use stream::{Consumer, DELIVERIES_MAX, Entry, Group, Id, Ledger, Pending, Stream};
 pub(crate) use timed::Timed;
-pub(crate) use tree::Tree;
+pub(crate) use tree::{Journal, Tree};
 pub(crate) use zset::{Large as ZsetTree, Zset, ZsetRef};
 
 /// Members of a small set or sorted set: `set-max-listpack-entries` and `zset-max-listpack-entries`. Of hashes there may be more.

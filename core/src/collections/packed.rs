@@ -5,7 +5,6 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::ops::Range;
 
 /// See the file's head.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +18,7 @@ impl<'a> Entries<'a> {
     pub(crate) const NONE: Self = Self(&[]);
 
     /// All entries of these bytes, from the one at `rank` on.
+    #[inline]
     pub(crate) fn from_rank(bytes: &'a [u8], rank: usize) -> Self {
         let mut entries = Self(bytes);
         if rank > 0 {
@@ -26,11 +26,17 @@ impl<'a> Entries<'a> {
         }
         entries
     }
+
+    /// Bytes of those that are still to come.
+    pub(super) const fn bytes_left(&self) -> usize {
+        self.0.len()
+    }
 }
 
 impl<'a> Iterator for Entries<'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         let (length, rest) = length_and_rest(self.0)?;
         let (entry, rest) = rest.split_at_checked(length)?;
@@ -50,6 +56,17 @@ pub(crate) const fn size_of_entry(length: usize) -> usize {
 pub(crate) fn put_entry(out: &mut Vec<u8>, entry: &[u8]) {
     put_length(out, entry.len());
     out.extend_from_slice(entry);
+}
+
+/// Writes an entry into just as many bytes as it takes.
+pub(super) fn write_entry(out: &mut [u8], entry: &[u8]) {
+    let (prefix, rest) = out.split_at_mut(out.len() - entry.len());
+    let mut left = entry.len();
+    for byte in prefix {
+        *byte = left as u8 | if left < 0x80 { 0 } else { 0x80 };
+        left >>= 7;
+    }
+    rest.copy_from_slice(entry);
 }
 
 /// Appends a length, as it stands in front of entries: 7 bits a byte, lowest first.
@@ -86,10 +103,10 @@ pub(crate) fn length_and_rest(bytes: &[u8]) -> Option<(usize, &[u8])> {
 
 impl Packed {
     /// One after the other.
-    pub(crate) fn of<'e>(entries: impl IntoIterator<Item = &'e [u8]>) -> Self {
-        let mut bytes = Vec::new();
-        entries.into_iter().for_each(|entry| put_entry(&mut bytes, entry));
-        Self(bytes.into_boxed_slice())
+    pub(crate) fn of<'e>(entries: impl IntoIterator<Item = &'e [u8], IntoIter: Clone>) -> Self {
+        let mut packed = Self::default();
+        packed.splice(0, 0, entries);
+        packed
     }
 
     /// Bytes that came from elsewhere, and how many entries they hold; none if they are not entries to the last byte.
@@ -106,22 +123,12 @@ impl Packed {
         Self(bytes.into())
     }
 
-    /// The entries of all of these.
-    pub(crate) fn joined<'e>(parts: impl Iterator<Item = &'e Self>) -> Self {
-        let parts: Vec<&[u8]> = parts.map(Self::bytes).collect();
-        Self(parts.concat().into_boxed_slice())
-    }
-
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
 
     pub(crate) fn size(&self) -> usize {
         self.0.len()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -146,33 +153,13 @@ impl Packed {
         self.0.len() - self.iter_from(rank).0.len()
     }
 
-    /// How many entries begin in front of a byte.
-    pub(crate) fn rank_at(&self, byte: usize) -> usize {
-        let mut entries = self.iter();
-        let mut rank = 0;
-        while self.0.len() - entries.0.len() < byte && entries.next().is_some() {
-            rank += 1;
-        }
-        rank
-    }
-
-    /// Replaces `removed` entries from `rank` on by others.
+    /// Replaces `removed` entries from `rank` on by others. Allocates once, and exactly: there may be millions.
     pub(crate) fn splice<'e>(
         &mut self,
         rank: usize,
         removed: usize,
         entries: impl IntoIterator<Item = &'e [u8], IntoIter: Clone>,
     ) {
-        *self = self.spliced(rank, removed, entries);
-    }
-
-    /// The same with `removed` entries from `rank` on replaced by others. Allocates once, and exactly: there may be millions.
-    pub(crate) fn spliced<'e>(
-        &self,
-        rank: usize,
-        removed: usize,
-        entries: impl IntoIterator<Item = &'e [u8], IntoIter: Clone>,
-    ) -> Self {
         let entries = entries.into_iter();
         let (front, mut behind) = self.0.split_at(self.start_of(rank));
         if removed > 0 {
@@ -183,39 +170,12 @@ impl Packed {
         bytes.extend_from_slice(front);
         entries.for_each(|entry| put_entry(&mut bytes, entry));
         bytes.extend_from_slice(behind);
-        Self(bytes.into_boxed_slice())
+        self.0 = bytes.into_boxed_slice();
     }
 
     /// Puts one entry in front of the one at `rank`.
     pub(crate) fn insert(&mut self, rank: usize, entry: &[u8]) {
         self.splice(rank, 0, [entry]);
-    }
-
-    /// Everything in front of an entry stays; the rest is answered.
-    pub(crate) fn split_off(&mut self, rank: usize) -> Self {
-        let start = self.start_of(rank);
-        let rest = Self(self.0[start..].into());
-        self.replace(start..self.0.len(), &[]);
-        rest
-    }
-
-    pub(crate) fn append(&mut self, other: &Self) {
-        self.replace(self.0.len()..self.0.len(), &other.0);
-    }
-
-    /// Allocates exactly: there may be millions.
-    fn replace(&mut self, range: Range<usize>, new: &[u8]) {
-        let mut bytes = core::mem::take(&mut self.0).into_vec();
-        let (length, tail) = (bytes.len(), range.start + new.len());
-        let new_length = length - range.len() + new.len();
-        if new_length > length {
-            bytes.reserve_exact(new_length - length);
-            bytes.resize(new_length, 0);
-        }
-        bytes.copy_within(range.end..length, tail);
-        bytes[range.start..tail].copy_from_slice(new);
-        bytes.truncate(new_length);
-        self.0 = bytes.into_boxed_slice();
     }
 }
 
@@ -244,11 +204,6 @@ mod tests {
             let size: usize = model.iter().map(|entry| size_of_entry(entry.len())).sum();
             assert_eq!(packed.size(), size);
             assert_eq!(Packed::checked(packed.bytes()), Some((packed.clone(), model.len())));
-            if round % 10 == 0 {
-                let rest = packed.split_off(rank);
-                assert!(rest.iter().eq(model[rank.min(model.len())..].iter().map(Vec::as_slice)));
-                packed.append(&rest);
-            }
             assert!(packed.iter_from(rank).eq(model.iter().skip(rank).map(Vec::as_slice)));
         }
     }

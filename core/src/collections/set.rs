@@ -244,7 +244,7 @@ impl Set {
         match self.form_mut() {
             FormMut::Ints(ints) => ints.remove_at(rank),
             FormMut::Small(packed) => packed.splice(rank, 1, []),
-            FormMut::Large(sorted) => drop(sorted.remove(rank)),
+            FormMut::Large(sorted) => sorted.remove(rank),
         }
     }
 

@@ -70,6 +70,11 @@ impl Sorted {
         &self.entries
     }
 
+    /// For the journal alone: the sum does not follow.
+    pub(crate) const fn entries_mut(&mut self) -> &mut Tree {
+        &mut self.entries
+    }
+
     pub(crate) fn into_entries(self) -> Tree {
         self.entries
     }
@@ -128,7 +133,7 @@ impl Sorted {
     /// Takes a word out; whether it was there.
     pub(super) fn take(&mut self, word: &[u8]) -> bool {
         let rank = self.find(&beginning_of(word)).map(|(rank, _)| rank);
-        rank.inspect(|rank| drop(self.remove(*rank))).is_some()
+        rank.inspect(|rank| self.remove(*rank)).is_some()
     }
 
     /// Whether an entry belongs behind all others.
@@ -155,14 +160,12 @@ impl Sorted {
 
     /// Replaces the entry at `rank` by one that belongs in the same place.
     pub(super) fn replace(&mut self, rank: usize, entry: &[u8]) {
-        let old = self.entries.replace(rank, entry);
-        self.sum = self.sum.wrapping_sub(term(&old)).wrapping_add(term(entry));
+        self.entries.replace(rank, entry, &mut |old| self.sum = self.sum.wrapping_sub(term(old)));
+        self.sum = self.sum.wrapping_add(term(entry));
     }
 
-    pub(super) fn remove(&mut self, rank: usize) -> Vec<u8> {
-        let old = self.entries.remove(rank);
-        self.sum = self.sum.wrapping_sub(term(&old));
-        old
+    pub(super) fn remove(&mut self, rank: usize) {
+        self.remove_range(rank, rank + 1, &mut |_| {});
     }
 
     pub(super) fn remove_range(&mut self, from: usize, to: usize, visit: &mut dyn FnMut(&[u8])) {
@@ -209,7 +212,7 @@ impl Sorted {
         if let Some(last) = entry.last_mut() {
             *last ^= 4;
         }
-        self.entries.replace(rank, &entry);
+        self.entries.replace(rank, &entry, &mut |_| {});
     }
 
     /// Of tests: the sum of what is there.

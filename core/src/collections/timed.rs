@@ -5,8 +5,8 @@
 use alloc::vec::Vec;
 
 use super::grave::Grave;
-use super::sorted::{Sorted, beginning_of, word_and_rest};
-use super::tree::{Iter, Tree};
+use super::sorted::{Sorted, beginning_of, beginning_with_room, word_and_rest};
+use super::tree::{Iter, Tree, Visit};
 use super::{FIELDS_MAX, is_small_word};
 use crate::record::NEVER;
 
@@ -18,6 +18,8 @@ pub(crate) struct Timed {
     ends: Sorted,
     /// The same deadlines in order of time, each with its field. Not written down.
     due: Tree,
+    /// The first of them: every lookup of the key asks for it, and a husk knows it as well.
+    next_due: Option<u64>,
     /// No field or value was ever too long, nor were there too many, for what Redis calls a listpack.
     is_small: bool,
     /// The time for which it is changed. Not part of the state: every command says it anew.
@@ -27,6 +29,11 @@ pub(crate) struct Timed {
 fn time_and_rest(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (time, rest) = bytes.split_first_chunk()?;
     Some((u64::from_be_bytes(*time), rest))
+}
+
+/// What stands behind a field in `ends`, as a time.
+fn deadline_of(end: Option<&[u8]>) -> u64 {
+    end.and_then(time_and_rest).map_or(NEVER, |(at, _)| at)
 }
 
 fn due_entry(at: u64, field: &[u8]) -> Vec<u8> {
@@ -49,6 +56,10 @@ impl Timed {
 
     pub(super) const fn trees(&self) -> [&Tree; 3] {
         [self.fields.entries(), self.ends.entries(), &self.due]
+    }
+
+    pub(crate) const fn trees_mut(&mut self) -> [&mut Tree; 3] {
+        [self.fields.entries_mut(), self.ends.entries_mut(), &mut self.due]
     }
 
     pub(crate) fn into_trees(self) -> [Tree; 3] {
@@ -80,7 +91,7 @@ impl Timed {
 
     /// Keeps only what is written down.
     pub(crate) fn forget_due(&mut self) {
-        self.due = Tree::default();
+        (self.due, self.next_due) = (Tree::default(), None);
     }
 
     /// Whether an entry of `ends` is among the deadlines in order of time, of which there are as many.
@@ -89,11 +100,12 @@ impl Timed {
             .and_then(|(field, rest)| time_and_rest(rest).map(|(at, _)| due_entry(at, field)));
         wanted.is_some_and(|wanted| self.due.seek(&wanted).1 == Some(&wanted[..]))
             && self.due.len() == self.ends.len()
+            && self.next_due == self.due_at(0)
     }
 
     /// How many fields have ended by then.
     pub(super) fn ended(&self, now: u64) -> usize {
-        self.due.seek(&now.saturating_add(1).to_be_bytes()).0
+        if self.has_ended(now) { self.due.seek(&now.saturating_add(1).to_be_bytes()).0 } else { 0 }
     }
 
     fn due_at(&self, rank: usize) -> Option<u64> {
@@ -101,8 +113,8 @@ impl Timed {
     }
 
     /// The first deadline that there is.
-    pub(crate) fn next_due(&self) -> Option<u64> {
-        self.due_at(0)
+    pub(crate) const fn next_due(&self) -> Option<u64> {
+        self.next_due
     }
 
     /// The last deadline after the first time and by the second, if there is one.
@@ -123,8 +135,7 @@ impl Timed {
 
     /// A field's deadline, or [`NEVER`].
     pub(super) fn deadline(&self, field: &[u8]) -> u64 {
-        let (_, end) = self.ends.place(&beginning_of(field));
-        end.and_then(time_and_rest).map_or(NEVER, |(at, _)| at)
+        deadline_of(self.ends.place(&beginning_of(field)).1)
     }
 
     /// The fields that have not ended by then, with their values.
@@ -135,48 +146,83 @@ impl Timed {
 
     /// Sets a field and its deadline; whether it is new.
     pub(super) fn set(&mut self, field: &[u8], value: &[u8], at: u64) -> bool {
-        let old = self.deadline(field);
+        let old = self.move_deadline(field, at, |_, _| true);
         let is_new = self.fields.put(field, value) || old <= self.now;
-        self.set_deadline(field, at);
         self.is_small &= is_small_word(field) && is_small_word(value);
         self.is_small &= self.fields.len() <= FIELDS_MAX;
         is_new
     }
 
-    /// Moves the deadline of a field that is there, or takes it away.
+    /// Whether a field with this deadline is there at that time. One that has a deadline need not be looked for.
+    pub(super) fn lasts(&self, field: &[u8], deadline: u64, now: u64) -> bool {
+        if deadline == NEVER {
+            self.fields.find(&beginning_of(field)).is_some()
+        } else {
+            deadline > now
+        }
+    }
+
+    /// Moves the deadline of a field, or takes it away, if the field is there.
     pub(super) fn set_deadline(&mut self, field: &[u8], at: u64) {
-        let old = self.deadline(field);
-        if old == at {
-            return;
+        self.move_deadline(field, at, |timed, old| timed.lasts(field, old, timed.now));
+    }
+
+    /// The same if the one that it has `allows` it; answers that one.
+    fn move_deadline(
+        &mut self,
+        field: &[u8],
+        at: u64,
+        allows: impl FnOnce(&Self, u64) -> bool,
+    ) -> u64 {
+        let mut entry = beginning_with_room(field, size_of::<u64>());
+        let (rank, end) = self.ends.place(&entry);
+        let old = deadline_of(end);
+        if old == at || !allows(self, old) {
+            return old;
+        }
+        entry.extend_from_slice(&at.to_be_bytes());
+        match (old, at) {
+            (NEVER, _) => self.ends.insert_at(rank, &entry),
+            (_, NEVER) => self.ends.remove(rank),
+            _ => self.ends.replace(rank, &entry),
         }
         if old != NEVER {
             let (rank, _) = self.due.seek(&due_entry(old, field));
-            self.due.remove(rank);
+            self.remove_due(rank, rank + 1, &mut |_| {});
         }
-        if at == NEVER {
-            self.ends.take(field);
-            return;
+        if at != NEVER {
+            self.add_due(at, field);
         }
+        old
+    }
+
+    fn add_due(&mut self, at: u64, field: &[u8]) {
         let entry = due_entry(at, field);
         let (rank, _) = self.due.seek(&entry);
         self.due.insert(rank, &entry);
-        self.ends.put(field, &at.to_be_bytes());
+        if rank == 0 {
+            self.next_due = Some(at);
+        }
+    }
+
+    fn remove_due(&mut self, from: usize, to: usize, visit: Visit<'_>) {
+        self.due.remove_range(from, to, visit);
+        if from == 0 {
+            self.next_due = self.due_at(0);
+        }
     }
 
     /// Removes a field; whether it was there.
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
-        if self.deadline(field) <= self.now {
-            return false;
-        }
-        self.set_deadline(field, NEVER);
-        self.fields.take(field)
+        self.move_deadline(field, NEVER, |timed, old| old > timed.now) > self.now
+            && self.fields.take(field)
     }
 
     /// Takes out fields that have ended by then, the oldest deadlines first, `max` at the most; answers how many.
     pub(crate) fn end(&mut self, now: u64, max: usize) -> usize {
         let count = self.ended(now).min(max);
         let mut names: Vec<Vec<u8>> = Vec::with_capacity(count);
-        self.due.remove_range(0, count, &mut |entry| {
+        self.remove_due(0, count, &mut |entry| {
             names.extend(time_and_rest(entry).map(|(_, field)| field.to_vec()));
         });
         for field in names {
@@ -197,9 +243,7 @@ impl Timed {
         let fits =
             at != NEVER && is_there && Sorted::is_entry(entry, true) && self.ends.push(entry);
         if fits {
-            let entry = due_entry(at, field);
-            let (rank, _) = self.due.seek(&entry);
-            self.due.insert(rank, &entry);
+            self.add_due(at, field);
         }
         fits
     }

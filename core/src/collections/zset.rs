@@ -16,12 +16,14 @@ use alloc::vec::Vec;
 use super::grave::Grave;
 use super::packed::{Entries, Packed};
 use super::sorted::{Sorted, beginning_of, beginning_with_room};
-use super::tree::{Iter, IterBack, Tree};
+use super::tree::{Iter, IterBack, Tree, head_of};
 use super::{SMALL_ENTRIES_MAX, is_small_word};
 
 /// Bytes of a score that have 7 bits of it.
 const SEVENS_MAX: usize = 8;
 const SIGN: u64 = 1 << 63;
+/// Of each of those bytes, the bit that says that another one follows.
+const FOLLOWED: u64 = 0x0101_0101_0101_0101;
 
 /// See the file's head.
 #[derive(Clone, Debug)]
@@ -71,51 +73,69 @@ impl<'a> Iterator for Ranked<'a> {
 
 /// The entry of a member.
 fn entry_of(member: &[u8], score: f64) -> Vec<u8> {
-    let mut entry = code_of_score(score);
+    let mut entry = Vec::with_capacity(SEVENS_MAX + 1 + member.len());
+    put_score(&mut entry, score);
     entry.extend_from_slice(member);
     entry
 }
 
+#[inline]
 fn parts(entry: &[u8]) -> Option<(&[u8], f64)> {
     let (code, member) = code_and_member(entry)?;
-    Some((member, score_of(code)))
+    Some((member, score_at(entry, code.len())))
 }
 
 /// A score as it begins an entry.
 fn code_of_score(score: f64) -> Vec<u8> {
+    entry_of(&[], score)
+}
+
+fn put_score(code: &mut Vec<u8>, score: f64) {
     let score = score + 0.0; // minus zero becomes zero
     let flip = if score.is_sign_negative() { 0xFF } else { 0 };
-    let (mut left, mut code) = (score.abs().to_bits() | SIGN, Vec::with_capacity(SEVENS_MAX + 1));
-    while code.len() < SEVENS_MAX {
+    let mut left = score.abs().to_bits() | SIGN;
+    for _ in 0..SEVENS_MAX {
         let byte = (left >> 56) as u8 & 0xFE;
         left <<= 7;
         code.push((byte | u8::from(left != 0)) ^ flip);
         if left == 0 {
-            return code;
+            return;
         }
     }
     code.push((left >> 56) as u8 ^ flip);
-    code
 }
 
 /// The score that an entry begins with, as it stands there, and the member.
+#[inline]
 fn code_and_member(entry: &[u8]) -> Option<(&[u8], &[u8])> {
-    let last = u8::from(*entry.first()? < 0x80);
-    let sevens = entry.iter().take(SEVENS_MAX);
-    let end = sevens.into_iter().position(|byte| byte & 1 == last).unwrap_or(SEVENS_MAX);
-    entry.split_at_checked(end + 1)
+    let (sevens, _) = sevens_and_flip(entry);
+    entry.split_at_checked((!sevens & FOLLOWED).leading_zeros() as usize / 8 + 1)
+}
+
+/// The first eight bytes of an entry as those of a positive score, and the bits that were flipped for that. They are read as one number:
+/// no processor guesses how long a score is.
+#[inline]
+fn sevens_and_flip(entry: &[u8]) -> (u64, u64) {
+    let head = head_of(entry);
+    let flip = if head & SIGN == 0 { u64::MAX } else { 0 };
+    (head ^ flip, flip)
 }
 
 fn score_of(code: &[u8]) -> f64 {
-    let is_negative = code.first().is_some_and(|first| *first < 0x80);
-    let flip = if is_negative { 0xFF } else { 0 };
-    let mut bits = 0;
-    for (at, byte) in code.iter().enumerate() {
-        let byte = u64::from(byte ^ flip);
-        bits |= if at < SEVENS_MAX { byte >> 1 << (57 - 7 * at) } else { byte };
+    score_at(code, code.len())
+}
+
+/// The score of so many bytes that an entry begins with.
+#[inline]
+fn score_at(entry: &[u8], length: usize) -> f64 {
+    let (sevens, flip) = sevens_and_flip(entry);
+    let mut bits = (sevens & !FOLLOWED & !u64::MAX.unbounded_shr(8 * length as u32)) >> 1;
+    // Neighbours close up: two bytes, then four, then all.
+    for (lower, gap) in [(0x00FF_00FF_00FF_00FF, 1), (0x0000_FFFF_0000_FFFF, 2), (0xFFFF_FFFF, 4)] {
+        bits = bits & lower | (bits & !lower) >> gap;
     }
-    let amount = f64::from_bits(bits & !SIGN);
-    if is_negative { -amount } else { amount }
+    let ninth = entry[..length].get(SEVENS_MAX).map_or(0, |byte| byte ^ flip as u8);
+    f64::from_bits((bits << 8 | u64::from(ninth)) & !SIGN | flip & SIGN)
 }
 
 /// Whether an entry that came from elsewhere begins with a score as it is written here.
@@ -133,6 +153,10 @@ impl Large {
 
     pub(crate) const fn trees(&self) -> [&Tree; 2] {
         [self.order.entries(), self.scores.entries()]
+    }
+
+    pub(crate) const fn trees_mut(&mut self) -> [&mut Tree; 2] {
+        [self.order.entries_mut(), self.scores.entries_mut()]
     }
 
     pub(crate) fn into_trees(self) -> [Tree; 2] {

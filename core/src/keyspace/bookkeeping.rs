@@ -40,6 +40,23 @@ impl Keyspace {
         old
     }
 
+    /// An item's value was changed where it is, and the item gets these revisions, `changed` and `granted`. Its deadline has stayed.
+    pub(super) fn revise(&mut self, place: Place, old: &Record, (changed, granted): (u64, u64)) {
+        let database = &mut self.databases[place.db];
+        database
+            .slots
+            .at_mut(place.slot)
+            .set_facts(place.position, (old.expires_at, changed, granted));
+        let new = database.slots.at(place.slot).item(place.position);
+        let old = ItemRef { key: new.key, record: old.as_ref() };
+        let before = Share::of(&mut self.scratch, &old, WHOLE);
+        let after = Share::of(&mut self.scratch, &new, WHOLE);
+        self.work.touch(after.hashed_bytes);
+        database.used_bytes = database.used_bytes - before.used_bytes + after.used_bytes;
+        database.deadlines.exchange_fields(&old, &new);
+        self.settle(place, after.terms.wrapping_sub(before.terms));
+    }
+
     /// An item is about to get these contents: as `leave` and `join` around the change, but what stays is left alone. Answers by how much
     /// the digest changes, for `settle`.
     #[inline]

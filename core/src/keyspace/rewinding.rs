@@ -2,7 +2,7 @@
 
 use super::{Keyspace, Place, WHOLE};
 use crate::telling::Lookups;
-use crate::undo::Undo;
+use crate::undo::{Kept, Undo};
 
 /// Where everything stood to which a script adds: nothing may tell that it has run before.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,7 +38,10 @@ impl Keyspace {
                 let item = self.take_out(Place { db, slot, position });
                 item.record.value.bury(&mut self.reclaim.grave);
             }
-            Undo::Replaced { place, old, .. } => {
+            Undo::Replaced { place, mut old, kept } => {
+                if kept == Kept::Husk {
+                    self.restore_husk(place, &mut old.value);
+                }
                 let new = self.exchange(place, old);
                 new.value.bury(&mut self.reclaim.grave);
             }

@@ -50,6 +50,31 @@ pub(super) struct Layout {
     size: usize,
 }
 
+impl Layout {
+    /// Writes deadline and revisions that fit into the bytes that begin with its item.
+    #[inline]
+    pub(super) fn write_facts(
+        self,
+        (expires_at, changed, granted): (u64, u64, u64),
+        bytes: &mut [u8],
+    ) {
+        let (flags, length) = self.head;
+        let value_bytes = if flags & IS_HELD == 0 { length } else { 0 };
+        let mut at = self.size - value_bytes - self.key_bytes;
+        let mut put_in_front = |number: u64| {
+            at -= size_of::<u64>();
+            bytes[at..at + size_of::<u64>()].copy_from_slice(&number.to_le_bytes());
+        };
+        if flags & HAS_DEADLINE != 0 {
+            put_in_front(expires_at);
+        }
+        if flags & HAS_GRANTED != 0 {
+            put_in_front(granted);
+        }
+        put_in_front(changed);
+    }
+}
+
 /// Takes a number off the front.
 #[inline]
 fn number(bytes: &mut &[u8]) -> Option<u64> {
@@ -163,19 +188,7 @@ impl<'a> Parts<'a> {
     pub(super) fn write_over(&self, layout: Layout, bytes: &mut [u8]) {
         let value = self.value.unwrap_or(Inline::NOTHING).bytes();
         bytes[layout.size - value.len()..layout.size].copy_from_slice(value);
-        let mut at = layout.size - value.len() - layout.key_bytes;
-        let mut put_in_front = |number: u64| {
-            at -= size_of::<u64>();
-            bytes[at..at + size_of::<u64>()].copy_from_slice(&number.to_le_bytes());
-        };
-        let (flags, _) = layout.head;
-        if flags & HAS_DEADLINE != 0 {
-            put_in_front(self.expires_at);
-        }
-        if flags & HAS_GRANTED != 0 {
-            put_in_front(self.granted);
-        }
-        put_in_front(self.changed);
+        layout.write_facts((self.expires_at, self.changed, self.granted), bytes);
     }
 
     /// Writes what stands in the heap of it, into a buffer of which nothing else is needed.

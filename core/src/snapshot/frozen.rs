@@ -59,6 +59,13 @@ impl Frozen {
         self.bytes
     }
 
+    /// Whether an item would have to be kept if it changed.
+    pub(crate) fn needs(&self, number: usize, position: usize) -> bool {
+        (number, position) >= self.next
+            && self.slot(number).is_none_or(|(count, _)| position < count)
+            && self.item(number, position).is_none()
+    }
+
     /// The slot is about to change, and so is the item at `position` if there is one.
     pub(crate) fn keep(&mut self, number: usize, slot: SlotRef<'_>, position: Option<usize>) {
         if number < self.next.0 {
@@ -67,6 +74,7 @@ impl Frozen {
         if self.slots.is_empty() {
             self.slots.resize_with(SLOTS, || None);
         }
+        let needed = position.filter(|at| *at < slot.len() && self.needs(number, *at));
         let kept = self.slots[number].get_or_insert_with(|| {
             Box::new(FrozenSlot {
                 count: slot.len(),
@@ -74,11 +82,7 @@ impl Frozen {
                 items: BTreeMap::new(),
             })
         });
-        let Some(position) = position.filter(|at| *at < kept.count) else { return };
-        if (number, position) >= self.next
-            && !kept.items.contains_key(&position)
-            && position < slot.len()
-        {
+        if let Some(position) = needed {
             mark::reached(Mark::SnapshotKeptKey);
             let mut item = slot.item(position).to_item();
             match &mut item.record.value {

@@ -5,7 +5,7 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::id::{Id, ordered, put_ordered};
-use crate::collections::packed::{Entries, length_and_rest, put_length};
+use crate::collections::packed::{Entries, length_and_rest, put_length, size_of_entry};
 use crate::number::{int_bytes, parse_int, signed};
 
 /// An entry to be read.
@@ -56,7 +56,9 @@ impl<'a> Iterator for Fields<'a> {
 
 /// The bytes of an entry: names and values in turns, or, if there is a number for its names, its values alone.
 pub(super) fn entry_bytes(id: Id, names: Option<u64>, words: &[&[u8]]) -> Vec<u8> {
-    let mut entry = Vec::new();
+    let mut entry = Vec::with_capacity(
+        Id::BYTES_USUAL + words.iter().map(|word| size_of_entry(word.len())).sum::<usize>(),
+    );
     id.put(&mut entry);
     put_ordered(&mut entry, names.map_or(0, |number| number + 1));
     let (first, step) = if names.is_some() { (1, 2) } else { (0, 1) };

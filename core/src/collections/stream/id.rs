@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::number::int_bytes;
+use crate::number::push_int;
 
 /// See the file's head.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -12,6 +12,8 @@ pub(crate) struct Id {
 }
 
 impl Id {
+    /// Room for one as text or as bytes, if its milliseconds are a date.
+    pub(super) const BYTES_USUAL: usize = 24;
     pub(crate) const MIN: Self = Self { ms: 0, seq: 0 };
     pub(crate) const MAX: Self = Self { ms: u64::MAX, seq: u64::MAX };
 
@@ -39,13 +41,14 @@ impl Id {
     }
 
     pub(crate) fn show(self) -> Vec<u8> {
-        let digits = |number: u64| match i64::try_from(number) {
-            Ok(number) => int_bytes(number),
-            Err(_) => alloc::format!("{number}").into_bytes(),
+        let push = |text: &mut Vec<u8>, number: u64| match i64::try_from(number) {
+            Ok(number) => push_int(text, number),
+            Err(_) => text.extend(alloc::format!("{number}").bytes()),
         };
-        let mut text = digits(self.ms);
+        let mut text = Vec::with_capacity(Self::BYTES_USUAL);
+        push(&mut text, self.ms);
         text.push(b'-');
-        text.append(&mut digits(self.seq));
+        push(&mut text, self.seq);
         text
     }
 
@@ -76,11 +79,14 @@ pub(super) fn put_ordered(out: &mut Vec<u8>, number: u64) {
         return;
     }
     let ones = u64::from(!(u8::MAX >> behind)) << (8 * behind);
-    let bytes = (ones | number).to_be_bytes();
-    out.extend_from_slice(&bytes[7 - behind as usize..]);
+    // All eight bytes and then fewer: a copy of a length that is not known is a call.
+    let end = out.len() + 1 + behind as usize;
+    out.extend_from_slice(&((ones | number) << (8 * (7 - behind))).to_be_bytes());
+    out.truncate(end);
 }
 
 /// Takes such a number off the front; none if it ends too early, or has more bytes than it needs.
+#[inline]
 pub(super) fn ordered(bytes: &mut &[u8]) -> Option<u64> {
     let (&first, rest) = bytes.split_first()?;
     let behind = first.leading_ones();

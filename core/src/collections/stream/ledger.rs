@@ -38,6 +38,8 @@ const DELIVERED: u8 = 8;
 /// Names of fields may take so many bytes, and the eighth part of what the entries take. Entries with other names have these with them.
 const NAMES_BYTES: usize = 4096;
 const ENTRIES_PER_NAMES: usize = 8;
+/// Room that few records outgrow while they are put together.
+const RECORD_BYTES_USUAL: usize = 56;
 /// An entry that was delivered so often was delivered as often as can be said.
 pub(crate) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
@@ -111,7 +113,8 @@ impl Pending {
 }
 
 fn key(kind: u8, numbers: &[u64]) -> Vec<u8> {
-    let mut key = [kind].to_vec();
+    let mut key = Vec::with_capacity(RECORD_BYTES_USUAL);
+    key.push(kind);
     numbers.iter().for_each(|number| put_ordered(&mut key, *number));
     key
 }
@@ -229,6 +232,10 @@ impl Ledger {
         self.0.entries()
     }
 
+    pub(super) const fn records_mut(&mut self) -> &mut Tree {
+        self.0.entries_mut()
+    }
+
     pub(super) fn into_records(self) -> Tree {
         self.0.into_entries()
     }
@@ -272,7 +279,7 @@ impl Ledger {
 
     fn take(&mut self, key: &[u8]) -> bool {
         let rank = self.0.find(key).map(|(rank, _)| rank);
-        rank.inspect(|rank| drop(self.0.remove(*rank))).is_some()
+        rank.inspect(|rank| self.0.remove(*rank)).is_some()
     }
 
     /// What stands behind `beginning` in each record that begins so, from the one on that is not below `from`.
@@ -313,18 +320,20 @@ impl Ledger {
 
     // ---- the stream --------------------------------------------------------------------------------------------
 
+    /// It stands in front of all others.
+    fn head_record(&self) -> Option<&[u8]> {
+        self.records().get(0)?.strip_prefix(&[HEAD])
+    }
+
     pub(super) fn head(&self) -> Head {
-        self.get(&[HEAD]).and_then(take_head).unwrap_or_default()
+        self.head_record().and_then(take_head).unwrap_or_default()
     }
 
     pub(super) fn set_head(&mut self, head: Head) {
-        let mut ids = Vec::new();
-        head.last.put(&mut ids);
-        head.deleted.put(&mut ids);
-        [head.added, head.next, head.names_bytes]
-            .iter()
-            .for_each(|number| put_ordered(&mut ids, *number));
-        self.put([HEAD].to_vec(), &[], &ids);
+        let mut record = key_of_id(HEAD, &[], head.last);
+        head.deleted.put(&mut record);
+        let is_new = self.head_record().is_none();
+        self.put_at(0, is_new, record, &[head.added, head.next, head.names_bytes], &[]);
     }
 
     fn next_number(&mut self) -> u64 {

@@ -27,7 +27,7 @@ pub(crate) struct Stream {
 }
 
 fn beginning(id: Id) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(Id::BYTES_USUAL);
     id.put(&mut bytes);
     bytes
 }
@@ -35,6 +35,10 @@ fn beginning(id: Id) -> Vec<u8> {
 impl Stream {
     pub(crate) const fn entries(&self) -> &Tree {
         self.entries.entries()
+    }
+
+    pub(crate) const fn trees_mut(&mut self) -> [&mut Tree; 2] {
+        [self.entries.entries_mut(), self.ledger.records_mut()]
     }
 
     pub(crate) fn into_trees(self) -> [Tree; 2] {

@@ -2,28 +2,35 @@
 //! ones are made into a long one, several at once: what is freed has the size of what comes next, and leaves no holes.
 
 use alloc::rc::Rc;
-use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::super::packed::Packed;
-use super::{CHILDREN_MAX, Child, Edge, LEAF_BYTES_JOINED_MAX, LEAF_BYTES_MAX, Node};
+use super::reshaping::{Edge, splice};
+use super::{
+    CHILDREN_MAX, Child, LEAF_BYTES_JOINED_MAX, LEAF_BYTES_MAX, Leaf, Node, SEALED_BYTES_MAX,
+};
 
-/// Bytes of a leaf that full ones are made into.
-pub(super) const SEALED_BYTES_MAX: usize = LEAF_BYTES_MAX * 4 - 8;
+/// So few entries are soon walked over, however long they are.
+const FEW_ENTRIES: usize = 64;
+
+/// Bytes up to which a leaf at an end grows, by the mean length of entries. With long ones it is a sealed one at once: each new leaf
+/// copies nodes.
+pub(super) const fn size_max(length: usize) -> usize {
+    if length >= SEALED_BYTES_MAX / FEW_ENTRIES { SEALED_BYTES_MAX } else { LEAF_BYTES_MAX }
+}
 
 /// The entries of a leaf that is full, and has no more bytes than these.
-fn full(child: &Child, bytes_max: usize) -> Option<&Packed> {
-    let Node::Leaf(packed) = &*child.node else { return None };
-    (LEAF_BYTES_JOINED_MAX + 1..=bytes_max).contains(&packed.size()).then_some(packed)
+fn full(child: &Child, bytes_max: usize) -> Option<&Leaf> {
+    let Node::Leaf(leaf) = &child.node else { return None };
+    (LEAF_BYTES_JOINED_MAX + 1..=bytes_max).contains(&leaf.size()).then_some(leaf)
 }
 
 /// The child `at` was split at an end: makes one leaf of the full ones behind that end, if there are enough, or no room for more.
-pub(super) fn seal(children: &mut Vec<Child>, at: usize, edge: Edge) {
+pub(super) fn seal(children: &mut Rc<[Child]>, at: usize, edge: Edge) {
     let has_room = children.len() <= CHILDREN_MAX;
     let bytes_max = if has_room { LEAF_BYTES_MAX } else { SEALED_BYTES_MAX };
     let (mut bytes, mut count) = (0, 0);
     let mut fits = |child: &&Child| {
-        let size = full(child, bytes_max).map_or(usize::MAX, Packed::size);
+        let size = full(child, bytes_max).map_or(usize::MAX, Leaf::size);
         let fits = size <= SEALED_BYTES_MAX - bytes;
         if fits {
             (bytes, count) = (bytes + size, count + 1);
@@ -45,27 +52,25 @@ pub(super) fn seal(children: &mut Vec<Child>, at: usize, edge: Edge) {
     }
 }
 
-fn join(children: &mut Vec<Child>, run: Range<usize>) {
+fn join(children: &mut Rc<[Child]>, run: Range<usize>) {
     let own = &children[run.clone()];
     let leaves = own.iter().filter_map(|child| full(child, SEALED_BYTES_MAX));
-    let leaf = Rc::new(Node::Leaf(Packed::joined(leaves)));
-    let count = own.iter().map(|child| child.count).sum();
-    children.splice(run, [Child::of(leaf, count)]);
+    let joined =
+        Child::of(Node::Leaf(Leaf::joined(leaves)), own.iter().map(|child| child.count).sum());
+    splice(children, run, &[joined]);
 }
 
-/// An end has come to a sealed leaf, or a removal to one between: it is halved, so that what follows copies less.
-pub(super) fn unseal(children: &mut Vec<Child>, at: usize) {
-    let has_room = children.len() < CHILDREN_MAX;
-    let child = &mut children[at];
-    if has_room
-        && child.count > 1
-        && let Node::Leaf(packed) = &*child.node
-        && packed.size() > LEAF_BYTES_MAX
-        && let Node::Leaf(packed) = Rc::make_mut(&mut child.node)
-    {
-        let middle = packed.rank_at(packed.size() / 2).clamp(1, child.count - 1);
-        let behind = Child::leaf(packed.split_off(middle));
-        child.count -= behind.count;
-        children.insert(at + 1, behind);
+/// The child `at`, if it is a sealed leaf of many entries and there is room for its halves.
+pub(super) fn to_unseal(children: &[Child], at: usize) -> Option<&Leaf> {
+    let Child { node: Node::Leaf(leaf), count: FEW_ENTRIES.., .. } = &children[at] else {
+        return None;
+    };
+    (children.len() < CHILDREN_MAX && leaf.size() > LEAF_BYTES_MAX).then_some(leaf)
+}
+
+/// An end has come to a sealed leaf, or a removal to one between: it is halved, so that what follows walks and moves less.
+pub(super) fn unseal(children: &mut Rc<[Child]>, at: usize) {
+    if let Some(halves) = to_unseal(children, at).map(Leaf::halves) {
+        splice(children, at..at + 1, &halves.map(Child::leaf));
     }
 }

@@ -4,20 +4,19 @@
 use alloc::rc::Rc;
 
 use super::super::grave::Grave;
-use super::super::packed::Packed;
 use super::{Node, Tree, child_holding};
 
 impl Tree {
     /// Gives up leaves in front of `rank`. Ranks, length and bytes stay; nothing may follow but reading from that rank on, and burying.
     pub(crate) fn forget_front(&mut self, mut rank: usize, grave: &mut Grave) {
-        let hollow = Rc::new(Node::Leaf(Packed::default()));
-        let mut node = &mut self.root;
-        // A leaf is not copied to find out that it is one.
-        while rank > 0 && matches!(**node, Node::Inner(_)) {
-            let Node::Inner(children) = Rc::make_mut(node) else { return };
+        let (hollow, mut node) = (Node::default(), &mut self.root);
+        while rank > 0
+            && let Node::Inner(children) = node
+        {
+            let children = Rc::make_mut(children);
             let (at, before) = child_holding(children, rank);
             for child in &mut children[..at] {
-                grave.bury_node(core::mem::replace(&mut child.node, Rc::clone(&hollow)));
+                grave.bury_node(core::mem::replace(&mut child.node, hollow.clone()));
             }
             (node, rank) = (&mut children[at].node, rank - before);
         }
