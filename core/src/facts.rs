@@ -183,6 +183,11 @@ impl StateMachine {
         xxh3_128(&facts)
     }
 
+    /// Keys of a database, as DBSIZE counts them.
+    pub fn key_count(&self, db: usize) -> usize {
+        self.keyspace.db(db).key_count()
+    }
+
     /// Figures of one database, for INFO.
     pub fn database_stats(&self, db: usize) -> DatabaseStats {
         let Some(database) = self.keyspace.databases.get(db) else {

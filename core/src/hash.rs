@@ -39,13 +39,16 @@ fn crc16(bytes: &[u8]) -> u16 {
     rest.iter().fold(crc, |crc, byte| (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)])
 }
 
+/// The highest bit of each byte of a word that is this one. Those above one that is may be taken for it as well.
+pub(crate) const fn equal_bytes(word: u64, byte: u8) -> u64 {
+    const LOW: u64 = 0x0101_0101_0101_0101;
+    let difference = word ^ (LOW * byte as u64);
+    difference.wrapping_sub(LOW) & !difference & (LOW << 7)
+}
+
 /// Eight bytes at a time: a search that is made for long texts takes as long for a key as its CRC does.
 fn has_brace(key: &[u8]) -> bool {
-    const LOW: u64 = 0x0101_0101_0101_0101;
-    let has = |eight: &[u8; 8]| {
-        let difference = u64::from_le_bytes(*eight) ^ (LOW * u64::from(b'{'));
-        difference.wrapping_sub(LOW) & !difference & (LOW << 7) != 0
-    };
+    let has = |eight: &[u8; 8]| equal_bytes(u64::from_le_bytes(*eight), b'{') != 0;
     match key.last_chunk() {
         Some(last) => has(last) || key.as_chunks().0.iter().any(has),
         None => key.contains(&b'{'),

@@ -570,9 +570,10 @@ impl StateMachine {
 
     // ---- reads -------------------------------------------------------------------------------------------------
 
-    /// These keys are probably read next, in this order: the first [`PREFETCHED_KEYS_MAX`] are found sooner then. Changes no answer.
-    pub fn prefetch<'k>(&self, db: usize, keys: impl Iterator<Item = &'k [u8]>) {
-        self.keyspace.prefetch(Intent::Read, keys.map(|key| (db, key)));
+    /// These keys, each of its database, are probably read next, in this order: the first [`PREFETCHED_KEYS_MAX`] are found sooner then.
+    /// Changes no answer.
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = (usize, &'k [u8])>) {
+        self.keyspace.prefetch(Intent::Read, keys);
     }
 
     /// Serves a read-only command. `clock` is log time by the node's estimate.

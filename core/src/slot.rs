@@ -231,6 +231,11 @@ impl<'a> SlotRef<'a> {
         self.index().prefetch();
     }
 
+    /// The third one, which only a slot with many keys needs.
+    pub(crate) fn prefetch_listed(self, hash: u64) {
+        self.index().prefetch_listed(hash);
+    }
+
     /// The last one: the item with this hash, or another one with a part of it.
     pub(crate) fn prefetch_item(self, hash: u64) {
         self.index().find(hash, |place| {

@@ -12,7 +12,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::commands;
 use steadfast_core::error::ReplyError;
 use steadfast_core::machine::PREFETCHED_KEYS_MAX;
 use steadfast_core::mark::{self, Mark};
@@ -23,7 +22,8 @@ use tokio::task::yield_now;
 
 use crate::activity::Traffic;
 use crate::client::Client;
-use crate::resp::{Decoded, Decoder, Limits, TOO_LARGE, likely_keys};
+use crate::lookahead::{PutOff, reads_key};
+use crate::resp::{Decoded, Decoder, TOO_LARGE, likely_keys};
 use crate::session::Ends;
 use crate::shell::SharedShell;
 
@@ -61,9 +61,7 @@ pub(crate) async fn serve_client<S: AsyncRead + AsyncWrite + Unpin, C: Clock>(
     stream: S,
     client: Rc<Client>,
 ) {
-    let traffic = Rc::clone(&shell.borrow().activity.traffic);
-    let mut connection =
-        Connection { shell, client, stream, traffic, reader: None, holds: 0, ended: false };
+    let mut connection = Connection::new(shell, stream, client);
     while poll_fn(|context| connection.poll(context)).await.is_continue() {
         yield_now().await; // a task that woke itself would run again before any socket is looked at
     }
@@ -85,6 +83,8 @@ struct Connection<S, C: Clock> {
     traffic: Rc<Traffic>,
     /// Input that has not been run; none while there is none.
     reader: Option<Box<Reader>>,
+    /// Or a read that waits for those of other connections.
+    put_off: Option<PutOff>,
     /// How often the present output was held.
     holds: u32,
     /// The peer sends nothing more.
@@ -102,8 +102,13 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    fn new(limits: Limits) -> Self {
-        Self { decoder: Decoder::new(limits), input: Vec::new(), start: 0, filled: 0 }
+    /// The one that was passed on, or a new one.
+    fn lent_by<C: Clock>(shell: &SharedShell<C>) -> Box<Self> {
+        let mut shell = shell.borrow_mut();
+        shell.spare_reader.take().unwrap_or_else(|| {
+            let decoder = Decoder::new(shell.config.limits());
+            Box::new(Self { decoder, input: Vec::new(), start: 0, filled: 0 })
+        })
     }
 
     /// Makes room for one read. A header may announce half a gigabyte: room is made for it as it arrives.
@@ -138,6 +143,11 @@ impl Reader {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
+    fn new(shell: SharedShell<C>, stream: S, client: Rc<Client>) -> Self {
+        let traffic = Rc::clone(&shell.borrow().activity.traffic);
+        Self { shell, client, stream, traffic, reader: None, put_off: None, holds: 0, ended: false }
+    }
+
     /// Breaks when the connection ends, and continues when all others are to have their turn first.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         self.client.line.borrow_mut().sleep(context.waker());
@@ -145,7 +155,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
             return self.send_dump(context);
         }
         loop {
-            let fresh = self.client.line.borrow().output.is_empty();
+            let has_waited = self.take_up();
+            let fresh = !has_waited && self.client.line.borrow().output.is_empty();
             let held_up = self.run_commands();
             if self.client.line.borrow().overrun {
                 return Poll::Ready(Break(())); // its client does not take its replies, or has missed some: nothing more is sent
@@ -190,7 +201,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                 self.rest();
                 return Poll::Pending; // output that can leave, or a reply that fills the line, wakes this task
             }
+            let is_idle = !owed && drained && self.unread() == 0;
             match self.read(context) {
+                Poll::Ready(Ok(true)) if is_idle && self.put_off() => {
+                    context.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
                 Poll::Ready(Ok(true)) => {}
                 Poll::Ready(Ok(false)) => self.ended = true,
                 Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
@@ -222,6 +238,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
             *self.client.dump.borrow_mut() = None; // what is left leaves as replies do
         }
         Poll::Ready(Continue(()))
+    }
+
+    /// Bytes of input that have not been run.
+    fn unread(&self) -> usize {
+        self.reader.as_ref().map_or(0, |reader| reader.usage().0)
+    }
+
+    /// Puts off input that the decoder has not seen, if that is worth it (`lookahead.rs`); whether it is.
+    fn put_off(&mut self) -> bool {
+        let Some(reader) = &mut self.reader else { return false };
+        let input = reader.input.get(reader.start..reader.filled).unwrap_or_default();
+        self.put_off = self.shell.borrow_mut().put_off(&self.client, input);
+        if self.put_off.is_some() {
+            reader.start = reader.filled;
+            self.rest();
+        }
+        self.put_off.is_some()
+    }
+
+    /// What was put off is input again; whether there was any.
+    fn take_up(&mut self) -> bool {
+        let Some(request) = &self.put_off else { return false };
+        self.shell.borrow_mut().look_ahead();
+        let reader = self.reader.get_or_insert_with(|| Reader::lent_by(&self.shell));
+        ReadBuf::new(reader.room()).put_slice(request.bytes());
+        reader.filled += request.bytes().len();
+        self.put_off = None;
+        true
     }
 
     /// Passes the reader on if nothing is left in it.
@@ -258,9 +302,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                         let leads_others =
                             count.is_multiple_of(PREFETCHED_KEYS_MAX) && consumed < rest.len();
                         if leads_others && !stranger && reads_key(argv) {
-                            shell
-                                .machine
-                                .prefetch(self.client.session.borrow().db, likely_keys(rest));
+                            let db = self.client.session.borrow().db;
+                            shell.machine.prefetch(likely_keys(rest).map(|key| (db, key)));
                         }
                         let real =
                             argv.first().and_then(|name| shell.real_name(&self.client, name));
@@ -336,8 +379,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
     /// Reads what comes while a command may wait for a key, and runs none of it: to see the end of a client that would be served for
     /// nothing. False at that end.
     fn read_waiting(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<bool>> {
-        let unread = self.reader.as_ref().map_or(0, |reader| reader.filled - reader.start);
-        if self.ended || unread >= WAITING_INPUT_MAX {
+        if self.ended || self.unread() >= WAITING_INPUT_MAX {
             return Poll::Pending;
         }
         self.read(context)
@@ -345,11 +387,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
 
     /// Reads once; false at the end of the stream.
     fn read(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<bool>> {
-        let reader = self.reader.get_or_insert_with(|| {
-            let mut shell = self.shell.borrow_mut();
-            let spare = shell.spare_reader.take();
-            spare.unwrap_or_else(|| Box::new(Reader::new(shell.config.limits())))
-        });
+        let reader = self.reader.get_or_insert_with(|| Reader::lent_by(&self.shell));
         let mut buffer = ReadBuf::new(reader.room());
         let read = Pin::new(&mut self.stream).poll_read(context, &mut buffer);
         let bytes = buffer.filled().len();
@@ -384,11 +422,6 @@ impl<S, C: Clock> Drop for Connection<S, C> {
     }
 }
 
-/// Whether a command looks a key up where it arrives, as those behind it then probably do. Writes do where they are applied.
-fn reads_key(argv: &[&[u8]]) -> bool {
-    argv.len() > 1 && matches!(commands::named(argv), Some(Ok(spec)) if !spec.is_write())
-}
-
 /// Calls `work` with the words of a command, without allocating for a short one.
 fn with_argv<T>(input: &[u8], words: &[Range<usize>], work: impl FnOnce(&[&[u8]]) -> T) -> T {
     let word = |range: &Range<usize>| input.get(range.clone()).unwrap_or_default();
@@ -411,6 +444,9 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::task::{Wake, Waker};
 
+    use steadfast_core::entry;
+    use steadfast_core::machine::{Outcome, Sink};
+    use steadfast_core::stamp::{Stamp, UnixMillis};
     use steadfast_replication::gateway::Status;
     use tokio::io::{DuplexStream, duplex};
     use tokio::sync::mpsc;
@@ -419,8 +455,10 @@ mod tests {
     use crate::adapters::SystemClock;
     use crate::batch::Origin;
     use crate::config::Config;
+    use crate::lookahead::KEYS_MIN;
     use crate::resp::Protocol;
     use crate::shell::Shell;
+    use crate::surroundings::LuaSurroundings;
     use crate::turns;
 
     type Shared = SharedShell<SystemClock>;
@@ -440,8 +478,7 @@ mod tests {
         let ends = Ends { client, own: None, at_sentinel: false, speaks_tls: false };
         let client = shell.borrow_mut().admit(ends).expect("there is room");
         let (stream, peer) = duplex(1 << 20);
-        let (shell, traffic) = (Rc::clone(shell), Rc::default());
-        (Connection { shell, client, stream, traffic, reader: None, holds: 0, ended: false }, peer)
+        (Connection::new(Rc::clone(shell), stream, client), peer)
     }
 
     /// Whether the task asked to run again.
@@ -493,6 +530,54 @@ mod tests {
                 polls += 1;
             }
             assert_eq!(String::from_utf8_lossy(buffer.filled()), expected);
+        }
+    }
+
+    /// A shell with enough keys for reads to be put off: each holds its name.
+    fn shell_with_keys() -> Shared {
+        struct Unheard;
+        impl Sink for Unheard {
+            fn wants(&self, _: u64, _: u64) -> bool {
+                false
+            }
+            fn reply(&mut self, _: u64, _: u32, _: Outcome<'_>) {}
+            fn passed(&mut self, _: u64) {}
+        }
+        let (shell, mut batch) = (shell(), Vec::new());
+        for key in (1000..).take(KEYS_MIN).map(|key| key.to_string().into_bytes()) {
+            entry::push_command(&mut batch, 1, UnixMillis(u64::MAX), 0, &[b"SET", &key, &key]);
+        }
+        let ops = [
+            entry::encode_register(1, 1, ""),
+            entry::encode_parcel(1, 1, 1, entry::Part::Whole, &batch),
+        ];
+        let entry = entry::encode_entry(Stamp::default(), ops.iter().map(Vec::as_slice));
+        shell
+            .borrow_mut()
+            .machine
+            .apply(1, &entry, &mut LuaSurroundings::new(), &mut Unheard)
+            .unwrap();
+        shell.borrow().status.set_sole_voter(true);
+        shell
+    }
+
+    /// Each gets its own answer, in front of that to what came meanwhile, and holds no input buffer until then.
+    #[test]
+    fn reads_that_are_put_off_keep_their_order() {
+        let (shell, context) = (shell_with_keys(), &mut Context::from_waker(Waker::noop()));
+        let get = |key: usize| format!("*2\r\n$3\r\nGET\r\n$4\r\n{key}\r\n");
+        let mut all: Vec<_> = (1000..1040).map(|key| (key, connect(&shell))).collect();
+        for (key, (connection, peer)) in &mut all {
+            assert!(Pin::new(peer).poll_write(context, get(*key).as_bytes()).is_ready());
+            assert!(connection.poll(context).is_pending());
+            assert!(connection.put_off.is_some() && connection.reader.is_none());
+        }
+        for (key, one) in &mut all {
+            assert_eq!(say(one, get(2000).as_bytes()), format!("$4\r\n{key}\r\n$4\r\n2000\r\n"));
+            // One that has come in pieces stays with the decoder that has begun it.
+            let request = get(*key);
+            let (front, back) = request.as_bytes().split_at(*key % request.len());
+            assert_eq!(say(one, front) + &say(one, back), format!("$4\r\n{key}\r\n"));
         }
     }
 

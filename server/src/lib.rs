@@ -39,6 +39,7 @@ mod greeting;
 mod housekeeping;
 mod info;
 mod listeners;
+mod lookahead;
 mod output_limit;
 mod pause;
 mod permission;

@@ -34,6 +34,7 @@ use crate::dump::Dumps;
 use crate::eviction::Eviction;
 use crate::listeners::ReadsTls;
 use crate::logs;
+use crate::lookahead::Lookahead;
 use crate::pause::Pause;
 use crate::process::Process;
 use crate::reads::Rounds;
@@ -92,6 +93,7 @@ pub(crate) struct Shell<C> {
     pub(crate) next_client: u64,
     /// The input buffer of all connections that have nothing unread.
     pub(crate) spare_reader: Option<Box<Reader>>,
+    pub(crate) lookahead: Lookahead,
     /// When connections were last looked at for buffers that they do not use.
     pub(crate) idle_looked: Duration,
     pub(crate) batches: Batches<Owner>,
@@ -133,7 +135,7 @@ pub(crate) struct Shell<C> {
     pub(crate) restore: Option<Restore>,
     /// The log was asked to close.
     log_closing: bool,
-    /// When memory is next read again.
+    /// Since when memory is due to be read again.
     pub(crate) scrub_from: Duration,
     /// Deadlines are looked at seldom, until something comes.
     pub(crate) rests: bool,
@@ -179,6 +181,7 @@ impl<C: Clock> Shell<C> {
             clients: BTreeMap::new(),
             next_client: origin.first_client(),
             spare_reader: None,
+            lookahead: Lookahead::default(),
             idle_looked: started,
             batches: Batches::new(),
             is_output_held: false,

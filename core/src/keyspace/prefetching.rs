@@ -39,6 +39,13 @@ struct Hashed {
     hash: u64,
 }
 
+impl Hashed {
+    #[inline]
+    fn is_of(&self, key: &[u8], bytes: &[u8]) -> bool {
+        self.tail == tail_of(key) && bytes[self.bytes.clone()] == *key
+    }
+}
+
 /// The last bytes of a key, by which most are told apart.
 fn tail_of(key: &[u8]) -> u32 {
     key.last_chunk().map_or(0, |tail| u32::from_le_bytes(*tail))
@@ -62,6 +69,9 @@ impl Keyspace {
             else {
                 continue;
             };
+            if keys.last().is_some_and(|last| last.is_of(key, bytes)) {
+                continue; // a queue, say
+            }
             let slot = slot_of(key);
             slots[keys.len()] = database.slots.at(slot);
             slots[keys.len()].prefetch_index();
@@ -81,6 +91,9 @@ impl Keyspace {
             key.hash = hash_of(self.hash_key, &bytes[key.bytes.clone()]);
         }
         for (slot, key) in slots.iter().zip(&*keys) {
+            slot.prefetch_listed(key.hash);
+        }
+        for (slot, key) in slots.iter().zip(&*keys) {
             slot.prefetch_item(key.hash);
         }
     }
@@ -88,9 +101,8 @@ impl Keyspace {
     /// The slot of a key, and its hash there.
     pub(super) fn address(&self, key: &[u8]) -> (u16, u64) {
         let Prefetched { bytes, keys, current } = &mut *self.prefetched.borrow_mut();
-        let tail = tail_of(key);
         for (passed, known) in keys[*current..].iter().enumerate() {
-            if known.tail == tail && bytes[known.bytes.clone()] == *key {
+            if known.is_of(key, bytes) {
                 *current += passed;
                 return (known.slot, known.hash);
             }

@@ -9,15 +9,13 @@ use alloc::vec::Vec;
 
 use hashbrown::HashTable;
 
+use crate::hash::equal_bytes;
 use crate::prefetch::prefetch;
 
 /// Keys up to this many need no table. One that exists stays until half as many are left.
 const UNLISTED_MAX: usize = 128;
 /// Words of eight items.
 const EIGHT_WORDS: usize = 9;
-/// The lowest and the highest bit of each byte.
-const LOW: u64 = 0x0101_0101_0101_0101;
-const HIGH: u64 = 0x8080_8080_8080_8080;
 const LISTED: &str = "every item has its position in the table";
 
 /// See the file's head.
@@ -68,6 +66,14 @@ impl Index {
         }
     }
 
+    /// Asks for the place of the item with this hash, where a table leads to it.
+    pub(crate) fn prefetch_listed(&self, hash: u64) {
+        let position = self.table.as_ref().and_then(|table| table.find(hash, |_| true));
+        position
+            .and_then(|at| self.words.get(word_at(*at as usize)))
+            .inspect(|word| prefetch(*word));
+    }
+
     /// The position of the item with this hash for whose place `is_meant` holds.
     pub(crate) fn find(&self, hash: u64, is_meant: impl Fn(u64) -> bool) -> Option<usize> {
         if let Some(table) = &self.table {
@@ -75,12 +81,9 @@ impl Index {
                 .find(hash, |&at| is_meant(self.place(at as usize)))
                 .map(|&at| at as usize);
         }
-        let wanted = LOW * tag_of(hash);
         for (number, eight) in self.words.chunks(EIGHT_WORDS).enumerate() {
             let (tags, places) = eight.split_first()?;
-            // A byte of zeroes is one that is equal; one behind it may be taken for another, and is looked at in vain.
-            let difference = tags ^ wanted;
-            let mut equal = difference.wrapping_sub(LOW) & !difference & HIGH;
+            let mut equal = equal_bytes(*tags, tag_of(hash) as u8);
             while equal != 0 {
                 let at = equal.trailing_zeros() as usize / 8;
                 if places.get(at).is_some_and(|place| is_meant(*place)) {

@@ -215,25 +215,29 @@ impl Decoder {
 /// The word behind the name of each whole multibulk that `input` begins with: the key of nearly all commands. A guess that is good for
 /// prefetching alone, and ends where it would not be cheap.
 pub(crate) fn likely_keys(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let length = |mark: u8, at: usize| {
-            input.get(at).filter(|own| **own == mark)?;
-            let (number, next) = number_line(input, at + 1)?;
-            Some((usize::try_from(number?).ok()?, next))
-        };
-        let (count, mut at) = length(b'*', 0).filter(|(count, _)| *count <= WORDS_SKIPPED_MAX)?;
-        let mut key: &[u8] = &[];
-        for position in 0..count {
-            let (bytes, start) = length(b'$', at)?;
-            let word = input.get(start..)?.get(..bytes)?;
-            if position == 1 {
-                key = word;
-            }
-            at = start + bytes + 2;
+    std::iter::from_fn(move || take_name_and_key(&mut input).map(|[_, key]| key))
+}
+
+/// The same guess for one multibulk, which is taken off the front: its first two words, empty where there are none.
+#[inline]
+pub(crate) fn take_name_and_key<'a>(input: &mut &'a [u8]) -> Option<[&'a [u8]; 2]> {
+    let length = |mark: u8, at: usize| {
+        input.get(at).filter(|own| **own == mark)?;
+        let (number, next) = number_line(input, at + 1)?;
+        Some((usize::try_from(number?).ok()?, next))
+    };
+    let (count, mut at) = length(b'*', 0).filter(|(count, _)| *count <= WORDS_SKIPPED_MAX)?;
+    let mut words: [&[u8]; 2] = [&[]; 2];
+    for position in 0..count {
+        let (bytes, start) = length(b'$', at)?;
+        let word = input.get(start..)?.get(..bytes)?;
+        if let Some(own) = words.get_mut(position) {
+            *own = word;
         }
-        input = input.get(at..)?;
-        Some(key)
-    })
+        at = start + bytes + 2;
+    }
+    *input = input.get(at..)?;
+    Some(words)
 }
 
 /// The number in the line from `at` to its CR, if it is one, and where the next line begins: behind one more byte, whatever it is, as in

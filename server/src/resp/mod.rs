@@ -5,7 +5,7 @@ mod encode;
 mod reply;
 
 pub use decode::{Decoded, Decoder, Limits};
-pub(crate) use decode::{TOO_LARGE, likely_keys};
+pub(crate) use decode::{TOO_LARGE, likely_keys, take_name_and_key};
 pub use encode::{encode, encode_command};
 pub use reply::{ReplyDecodeError, read_reply};
 pub(crate) use steadfast_core::words::{quoted, words};
