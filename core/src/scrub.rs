@@ -19,6 +19,8 @@ const ITEM_BYTES: usize = 64;
 const SLOT_BYTES: usize = 4;
 /// Times that a slot is begun again because it has changed meanwhile, before it is left to the next round.
 const RESTARTS_MAX: u32 = 8;
+/// Bytes that are read of it at once then, however short steps are: it may change between any two.
+const RESTART_BYTES: usize = 64 << 10;
 
 /// Memory does not hold what was written to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,6 +81,9 @@ impl Scrub {
                 spent += SLOT_BYTES;
                 continue;
             }
+            // What nobody has asked for lately stands in no cache.
+            database.slots.at(self.slot as u16 + 2).prefetch_places();
+            database.slots.at(self.slot as u16 + 1).prefetch_first_items();
             spent += SLOT_BYTES + self.read_slot(keyspace, budget)?;
         }
         Ok(false)
@@ -93,6 +98,7 @@ impl Scrub {
             (self.slot, self.restarts) = (self.slot + 1, 0);
             return Ok(0);
         }
+        let budget = if changed { budget.max(RESTART_BYTES) } else { budget };
         let mut begun = self.begun.take().unwrap_or_else(|| Begun {
             digest: slot.digest,
             sum: deletion_term(self.slot as u16, slot.deleted_at),
@@ -163,6 +169,22 @@ mod tests {
         for budget in [1, 100, 4095, 5000, 1 << 20] {
             assert_eq!(scrub(&filled(), budget), Ok(()));
         }
+    }
+
+    /// What changes between any two steps is read all the same, though it is longer than one.
+    #[test]
+    fn a_busy_slot_is_not_passed_over() {
+        let (mut keyspace, mut scrub) = (Keyspace::new(), Scrub::default());
+        keyspace.set(0, b"long", Value::string(&vec![7; 50_000]), NEVER);
+        let place = keyspace.find(0, b"long").expect("it was set");
+        keyspace.slot_to_damage(place).held_mut(place.position).expect("it is long").growing()
+            [9] ^= 1;
+        let mut steps = core::iter::repeat_with(|| {
+            keyspace.set(0, b"{long}busy", Value::string(b""), NEVER);
+            keyspace.commit();
+            scrub.step(&keyspace, 5000)
+        });
+        assert!(matches!(steps.find(|step| *step != Ok(false)), Some(Err(_))));
     }
 
     /// Any single bit of any value, key or fact.

@@ -28,6 +28,8 @@ pub(crate) const GROUP_SLOTS: usize = 256;
 
 /// How long an item is taken to be before it is read.
 const ITEM_BYTES_PREFETCHED: usize = 112;
+/// As many as the processor can wait for.
+const FIRST_ITEMS_PREFETCHED: usize = 16;
 
 /// What a slot has beside its index.
 #[derive(Debug, Default)]
@@ -242,6 +244,13 @@ impl<'a> SlotRef<'a> {
             prefetch_front(self.group.heap.at(place), ITEM_BYTES_PREFETCHED);
             true
         });
+    }
+
+    /// Or, for who reads all of them, the first items.
+    pub(crate) fn prefetch_first_items(self) {
+        for position in 0..self.len().min(FIRST_ITEMS_PREFETCHED) {
+            prefetch_front(self.group.heap.at(self.index().place(position)), ITEM_BYTES_PREFETCHED);
+        }
     }
 
     /// What a change needs beside that.

@@ -1,7 +1,7 @@
 //! Reads the state again, a little at a time, and ends the node where memory does not hold what was written to it (`core::scrub`).
 //!
-//! It costs some 100 us of the event loop every 50 ms: 100 MB of keys are read in two minutes. The disk needs nothing of the kind to be
-//! trusted: a snapshot is only finished if what it holds is what memory had to hold.
+//! It reads 100 MB of keys in two minutes, in steps as short as the shell's looks at deadlines allow: requests wait for each. The disk
+//! needs nothing of the kind to be trusted: a snapshot is only finished if what it holds is what memory had to hold.
 
 use std::time::Duration;
 
@@ -11,25 +11,24 @@ use steadfast_replication::ports::Clock;
 
 use crate::shell::Shell;
 
-/// Bytes read at a time, and how often.
-const STEP_BYTES: usize = 64 << 10;
-const STEP_EVERY: Duration = Duration::from_millis(50);
+/// Bytes read for each millisecond since the last step, and in one step at the most.
+const BYTES_PER_MILLISECOND: u128 = 1 << 10;
+const STEP_BYTES_MAX: u128 = 64 << 10;
 /// Rest after a round.
 const ROUND_EVERY: Duration = Duration::from_secs(10);
 
 impl<C: Clock> Shell<C> {
     /// One step, if it is time.
     pub(crate) fn scrub(&mut self, now: Duration) {
-        if now < self.scrub_from {
-            return;
-        }
-        match self.machine.step_scrub(STEP_BYTES) {
+        let Some(passed) = now.checked_sub(self.scrub_from) else { return };
+        let bytes = (passed.as_millis() * BYTES_PER_MILLISECOND).min(STEP_BYTES_MAX);
+        match self.machine.step_scrub(bytes as usize) {
             Ok(is_round) => {
                 if is_round {
                     mark::reached(Mark::StateScrubbed);
                     self.figures.scrub_rounds += 1;
                 }
-                self.scrub_from = now + if is_round { ROUND_EVERY } else { STEP_EVERY };
+                self.scrub_from = if is_round { now + ROUND_EVERY } else { now };
             }
             Err(decay) => self.decayed(decay),
         }
