@@ -74,6 +74,7 @@ PREPARATIONS = {
     **dict.fromkeys(("HGET", "HEXPIRE"), ("HSET hash element:__unit__ __data__", KEYS)),
     "HGETALL": ("HSET hash element:__unit__ __data__", 20),
     "SISMEMBER": ("SADD set element:__unit__", KEYS),
+    "SREM": ("SADD set staying:__unit__", KEYS),
     "SMEMBERS": ("SADD set element:__unit__", 100),
     **dict.fromkeys(("ZSCORE", "ZRANK", "ZRANGE"), ("ZADD zset __rand__ element:__unit__", KEYS)),
     **dict.fromkeys(("XRANGE", "XREAD"), ("XADD stream * field __data__", KEYS)),
@@ -81,12 +82,15 @@ PREPARATIONS = {
     "PFCOUNT": ("PFADD visitors visitor:__unit__", KEYS),
     "GEOSEARCH": ("GEOADD places __rand__e-4 __rand__e-4 place:__unit__", KEYS),
 }
+# Most SADDs, SETBITs and PFADDs change nothing after a while, and then Redis does not log them. All of `SREM` and `flip` change something.
 TYPE_COMMANDS = {
     "HGET": "HGET hash element:__rand__",
     "HGETALL": "HGETALL hash",
+    "hashes": "HSET hash:__rand__ name __rand__ state __rand__ visits __rand__",
     "HEXPIRE": "HEXPIRE hash 1000 FIELDS 1 element:__rand__",
     "SISMEMBER": "SISMEMBER set element:__rand__",
     "SMEMBERS": "SMEMBERS set",
+    "SREM": "SADD set element:__unit__ ; SREM set element:__unit__",
     "ZSCORE": "ZSCORE zset element:__rand__",
     "ZRANK": "ZRANK zset element:__rand__",
     "ZRANGE": "ZRANGE zset 1000 1009 WITHSCORES",
@@ -94,6 +98,7 @@ TYPE_COMMANDS = {
     "XRANGE": "XRANGE stream - + COUNT 10",
     "XREAD": "XREAD COUNT 10 STREAMS stream 0",
     "SETBIT": "SETBIT bits 1__rand__ 1",
+    "flip": "SETBIT bits 1__unit__ 1 ; SETBIT bits 1__unit__ 0",
     "GETBIT": "GETBIT bits 1__rand__",
     "BITCOUNT": "BITCOUNT bits",
     "PFADD": "PFADD visitors visitor:__rand__",
@@ -165,10 +170,10 @@ def servers(arguments, top, fsync):
     return {"steadfast": Server(ours, f"{place}/steadfast"), "peer": Server(peer, f"{place}/peer")}
 
 
-def in_turns(arguments, both, measure):
+def in_turns(arguments, both, measure, times=1):
     """The figures of all rounds, by server."""
     found = {name: [] for name in both}
-    for _ in range(arguments.rounds):
+    for _ in range(times * arguments.rounds):
         for name, server in both.items():
             found[name].append(measure(server))
     return found
@@ -325,21 +330,25 @@ def recovery(arguments, top):
 
 
 def equal(arguments, top):
-    """Half of what the peer can take at the most, with a write among ten requests."""
+    """Half of what the peer can take at the most, with a write among ten requests, and with none; and writes that each come alone."""
     both = servers(arguments, top, "everysec")
     for server in both.values():
         load(arguments, server, FILL, KEYS, "--fill", "--pipeline", 16)
     rate = int(load(arguments, both["peer"], COMMANDS["GET"], arguments.units)["rate"] / 2)
     program = os.path.join(os.path.dirname(arguments.load), "open_loop")
 
-    def measure(server):
-        words = ["taskset", "-c", "1", program, server.port, rate, 4, KEYS, 50, 10]
+    def measure(server, rate, write_percent):
+        before = server.cpu()
+        words = ["taskset", "-c", "1", program, server.port, rate, 1, KEYS, 50, write_percent]
         line = subprocess.run(list(map(str, words)), check=True, capture_output=True, text=True).stdout
-        return {name: float(figure) for name, figure in re.findall(r"(p\S+) ([\d.]+)", line)}
+        times = {f"{name} ms": float(figure) for name, figure in re.findall(r"(p\S+) ([\d.]+)", line)}
+        return times | {"CPU us": 1e6 * (server.cpu() - before) / rate}
 
-    found = in_turns(arguments, both, measure)
-    for figure in found["steadfast"][0]:
-        print(f"{rate} requests a second: {figure:5} {told(found, figure)} ms", flush=True)
+    for shape in ((rate, 10), (rate, 0), (rate // 5, 100)):
+        # Many short rounds: a single stall of the machine decides the p99 of one.
+        found = in_turns(arguments, both, lambda server: measure(server, *shape), 4)
+        for figure in found["steadfast"][0]:
+            print("{} requests a second, {} % writes:".format(*shape), f"{figure:8} {told(found, figure)}", flush=True)
     for server in both.values():
         server.end()
 
