@@ -283,14 +283,26 @@ impl<'a> ZsetRef<'a> {
         self.seek(&code)
     }
 
-    /// Where all members have one score: how many are below `member`; with `or_equal`, counting itself.
+    /// Where members stand in their own order, as they do if all have one score: how many are below `member`; with `or_equal`, counting
+    /// itself. Otherwise a rank between one that is below and one that is not.
     pub(crate) fn count_lex_below(self, member: &[u8], or_equal: bool) -> usize {
-        let Some((_, score)) = self.iter_from(0).next() else { return 0 };
+        let Some((_, score)) = self.nth(0) else { return 0 };
         let mut entry = entry_of(member, score);
         if or_equal {
             entry.push(0); // the next string there is
         }
-        self.seek(&entry)
+        let is_below =
+            |rank| self.nth(rank).is_some_and(|(own, _)| own < member || or_equal && own == member);
+        // Of those that have the lowest score the order is known. Mostly that is all of them.
+        let (mut below, mut end) = (self.seek(&entry), self.len());
+        if !is_below(below) {
+            return below;
+        }
+        while below < end {
+            let middle = below.midpoint(end);
+            (below, end) = if is_below(middle) { (middle + 1, end) } else { (below, middle) };
+        }
+        below
     }
 
     /// The rank of a member, with its score.

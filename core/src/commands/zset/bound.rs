@@ -1,4 +1,4 @@
-//! Ranges of a sorted set: by index, by score, or by member where all scores are one. Every range is one of ranks.
+//! Ranges of a sorted set: by index, by score, or by member where scores leave members in their own order. Every range is one of ranks.
 
 use core::ops;
 
