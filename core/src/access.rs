@@ -11,6 +11,7 @@ use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
+use crate::accesses::PastUse;
 use crate::acl::{User, Users};
 use crate::blocking::Blocking;
 use crate::canary::{Canary, is_planted};
@@ -625,10 +626,19 @@ impl<'a> Txn<'a> {
     }
 
     /// Puts a whole value at a key, whose own is deleted first.
-    pub(crate) fn restore(&mut self, key: &[u8], value: Value, expires_at: Option<UnixMillis>) {
+    pub(crate) fn restore(
+        &mut self,
+        key: &[u8],
+        value: Value,
+        expires_at: Option<UnixMillis>,
+        past: Option<PastUse>,
+    ) {
         let expires_at = expires_at.map_or(NEVER, |at| at.0.min(NEVER - 1));
         self.keyspace.notify_new(self.db, key, self.now.0, true);
         self.keyspace.set(self.db, key, value, expires_at);
+        if let Some(past) = past {
+            self.keyspace.note_past_use(self.db, key, past);
+        }
         self.notify(Class::Generic, "restore", key);
     }
 

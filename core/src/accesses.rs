@@ -33,6 +33,15 @@ pub(crate) enum Noted {
     },
 }
 
+/// How a key was used on the server that it comes from (RESTORE).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PastUse {
+    /// Not for so many seconds.
+    Idle(u64),
+    /// So often, on Redis's scale.
+    Frequency(u8),
+}
+
 /// See the file's head.
 #[derive(Debug, Default)]
 pub(crate) struct Accesses {
@@ -78,6 +87,21 @@ impl Accesses {
             Noted::Nothing => 0,
             Noted::Time => (self.now_ms.get() / TICK_MS) as u32,
             Noted::Frequency { .. } => self.minutes() << 8 | FIRST_FREQUENCY,
+        }
+    }
+
+    /// The word of a key that was used like this; none if that is not what is noted.
+    pub(crate) fn word_of(&self, past: PastUse) -> Option<u32> {
+        match (self.noted, past) {
+            (Noted::Time, PastUse::Idle(seconds)) => {
+                let ticks = seconds.saturating_mul(1000).div_ceil(TICK_MS);
+                // What is told apart at all, with half of that to go on being idle in.
+                Some(self.first().wrapping_sub(ticks.min(u64::from(u32::MAX / 4)) as u32))
+            }
+            (Noted::Frequency { .. }, PastUse::Frequency(frequency)) => {
+                Some(self.minutes() << 8 | u32::from(frequency))
+            }
+            _ => None,
         }
     }
 

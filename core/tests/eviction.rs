@@ -260,6 +260,28 @@ fn uses_are_shown() {
     assert_eq!(world.read("OBJECT FREQ missing"), "Nil");
 }
 
+/// A key that is restored goes on from how it was used where it comes from, by whatever the policy notes.
+#[test]
+fn restored_keys_bring_their_use_along() {
+    let restore = |world: &mut World, options: &str| {
+        let mut call = words(&format!("RESTORE key 0 payload REPLACE {options}"));
+        call[3] = b"\x00\x01v\x0a\x00\x91\x08\xce\xb2\x198\x8a\xce".to_vec();
+        world.run(0, &[call]);
+    };
+    let mut world = with("maxmemory-policy allkeys-lru");
+    for (options, idle) in [
+        ("IDLETIME 1001", ":1001"),
+        ("FREQ 100", ":0"),
+        ("IDLETIME 9223372036854775807", ":17179869"),
+    ] {
+        restore(&mut world, options);
+        assert_eq!(world.read("OBJECT IDLETIME key"), idle, "{options}");
+    }
+    world.say("CONFIG SET maxmemory-policy allkeys-lfu");
+    restore(&mut world, "FREQ 100");
+    assert_eq!(world.read("OBJECT FREQ key"), ":100");
+}
+
 /// A few keys are asked for often, most of them hardly ever: what is kept serves nearly as many requests as if the one that was used least
 /// recently were always known.
 #[test]

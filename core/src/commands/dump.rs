@@ -4,6 +4,7 @@
 use super::args::Args;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Txn, View};
+use crate::accesses::PastUse;
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::rdb::{self, Refusal};
@@ -50,7 +51,7 @@ fn dump<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, ttl, payload) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let (replace, absolute) = options(&mut args)?;
+    let (replace, absolute, past) = options(&mut args)?;
     if !replace && tx.view().facts(key).is_some() {
         return Err(ReplyError::fixed("BUSYKEY Target key name already exists."));
     }
@@ -72,32 +73,28 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         tx.delete(key);
         return Ok(Reply::Ok);
     }
-    tx.restore(key, value, expires_at);
+    tx.restore(key, value, expires_at, past);
     Ok(Reply::Ok)
 }
 
-/// Whether to replace, and whether the time is a date. How idle or popular the key was is checked and forgotten: nothing here depends
-/// on it.
-fn options(args: &mut Args<'_>) -> Result<(bool, bool)> {
-    let (mut replace, mut absolute, mut idle, mut popular) = (false, false, false, false);
+/// Whether to replace, whether the time is a date, and how the key was used.
+fn options(args: &mut Args<'_>) -> Result<(bool, bool, Option<PastUse>)> {
+    const NO_IDLE_TIME: ReplyError = ReplyError::fixed("ERR Invalid IDLETIME value, must be >= 0");
+    const NO_FREQUENCY: ReplyError =
+        ReplyError::fixed("ERR Invalid FREQ value, must be >= 0 and <= 255");
+    let (mut replace, mut absolute, mut past) = (false, false, None);
     while args.has_more() {
         if args.eat("REPLACE") {
             replace = true;
         } else if args.eat("ABSTTL") {
             absolute = true;
-        } else if !popular && args.eat("IDLETIME") {
-            if args.int()? < 0 {
-                return Err(ReplyError::fixed("ERR Invalid IDLETIME value, must be >= 0"));
-            }
-            idle = true;
-        } else if !idle && args.eat("FREQ") {
-            if !(0..=255).contains(&args.int()?) {
-                return Err(ReplyError::fixed("ERR Invalid FREQ value, must be >= 0 and <= 255"));
-            }
-            popular = true;
+        } else if !matches!(past, Some(PastUse::Frequency(_))) && args.eat("IDLETIME") {
+            past = Some(PastUse::Idle(args.int()?.try_into().map_err(|_| NO_IDLE_TIME)?));
+        } else if !matches!(past, Some(PastUse::Idle(_))) && args.eat("FREQ") {
+            past = Some(PastUse::Frequency(args.int()?.try_into().map_err(|_| NO_FREQUENCY)?));
         } else {
             return Err(ReplyError::SYNTAX);
         }
     }
-    Ok((replace, absolute))
+    Ok((replace, absolute, past))
 }

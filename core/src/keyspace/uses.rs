@@ -1,6 +1,7 @@
 //! Where uses of keys are noted (`accesses.rs`): by every change, and by reads of their values.
 
 use super::{Keyspace, Place};
+use crate::accesses::PastUse;
 use crate::settings::Settings;
 
 impl Keyspace {
@@ -31,6 +32,13 @@ impl Keyspace {
             let (old, new) = (word.get(), self.accesses.used(word.get()));
             word.set(new);
             self.accesses.note_read((old, new), place.db, key);
+        }
+    }
+
+    /// A key has come from a server where it was used like this.
+    pub(crate) fn note_past_use(&mut self, db: usize, key: &[u8], past: PastUse) {
+        if let (Some(word), Some(place)) = (self.accesses.word_of(past), self.find(db, key)) {
+            self.slot_mut(place).set_word(place.position, word);
         }
     }
 
