@@ -17,7 +17,7 @@ use crate::events::Class;
 use crate::keyspace::{Keyspace, Place};
 use crate::machine::{Sink, StateMachine};
 use crate::mark::{self, Mark};
-use crate::record::{ItemRef, NEVER};
+use crate::record::{ItemRef, KEY_OVERHEAD_BYTES, NEVER};
 use crate::reply::Reply;
 use crate::rng::Rng;
 use crate::stamp::UnixMillis;
@@ -166,7 +166,8 @@ impl Keyspace {
     /// Whether commands that may need more memory are refused.
     pub(crate) fn is_full(&self) -> bool {
         let Some(limit) = self.memory_limit() else { return false };
-        let used = self.used_bytes();
+        // A limit that no key fits under is reached without any: `maxmemory 1` is how applications try what they do then.
+        let used = self.used_bytes().max(KEY_OVERHEAD_BYTES);
         used > limit + self.slack(limit) || used > limit && used >= self.room.exhausted_at
     }
 

@@ -200,6 +200,12 @@ fn full_memory_refuses_what_may_grow() {
     assert_eq!(world.say("SET other 1"), "Ok");
 }
 
+/// Under a limit that no key fits under not even the first is let in.
+#[test]
+fn no_room_is_full_without_keys() {
+    assert_eq!(with("maxmemory 1").say("SET key 1"), FULL);
+}
+
 /// Where nothing is found that may go, writes are refused at the limit; otherwise they may go a little above it, and who leads makes room.
 #[test]
 fn what_is_exhausted_is_full() {
