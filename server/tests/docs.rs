@@ -67,7 +67,7 @@ const NOT_THERE: &[(&[&str], &str)] = &[
         "would take keys off this server without its log; `DUMP` and `RESTORE`, or `steadfast export`, copy them",
     ),
     (
-        &["MODULE HELP", "MODULE LIST", "MODULE LOAD", "MODULE LOADEX", "MODULE UNLOAD"],
+        &["MODULE LOAD", "MODULE LOADEX", "MODULE UNLOAD"],
         "foreign code could differ from node to node; there are functions",
     ),
     (&["RESTORE-ASKING"], "is said by Redis's nodes to each other while slots move"),

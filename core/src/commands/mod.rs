@@ -328,6 +328,7 @@ pub const GATEWAY_COMMANDS: &[&str] = &[
     "LATENCY",
     "LOLWUT",
     "MEMORY",
+    "MODULE",
     "MONITOR",
     "MULTI",
     "PSYNC",

@@ -1,5 +1,5 @@
-//! MEMORY, but for what it says of a key (`core/src/commands/memory.rs`); LOLWUT, and DEBUG, which is refused. Table first; handlers below
-//! in the same order.
+//! MEMORY, but for what it says of a key (`core/src/commands/memory.rs`); LOLWUT; DEBUG, which is refused, and MODULE, of which there are
+//! none. Table first; handlers below in the same order.
 
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 use steadfast_core::error::ReplyError;
@@ -69,6 +69,14 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Flags::STALE,
             stats,
             ("Returns details about memory usage.", "", "4.0.0"),
+        ),
+        help("MODULE|HELP", "5.0.0"),
+        command(
+            "MODULE|LIST",
+            Arity::Exactly(2),
+            Flags::ADMIN,
+            modules,
+            ("Returns all loaded modules: there are none.", "", "4.0.0"),
         ),
     ],
 };
@@ -191,4 +199,9 @@ fn stats(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalO
         (name("fragmentation.bytes"), Reply::Int(memory.fragmented_bytes())),
     ]);
     LocalOutcome::Reply(Reply::Map(fields))
+}
+
+/// Clients and tools ask before they use what a module brings.
+fn modules(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+    LocalOutcome::Reply(Reply::Array(Vec::new()))
 }

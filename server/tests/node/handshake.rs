@@ -727,7 +727,8 @@ fn absent_commands() {
         &mut node.client(),
         &[
             ("MIGRATE f 0", "-ERR unknown command 'MIGRATE', with args beginning with: 'f' '0' "),
-            ("MODULE LIST", "-ERR unknown command 'MODULE', with args beginning with: 'LIST' "),
+            ("MODULE LIST", "[]"),
+            ("MODULE LOAD x", "-ERR unknown subcommand 'LOAD'. Try MODULE HELP."),
         ],
     );
 }
@@ -742,6 +743,7 @@ fn help_and_counters() {
         &[
             ("CLUSTER HELP", "[+CLUSTER <subcommand> …"),
             ("CONFIG HELP", "[+CONFIG <subcommand> …"),
+            ("MODULE HELP", "[+MODULE <subcommand> …"),
             ("RAFT HELP", "[+RAFT <subcommand> …"),
             ("SENTINEL HELP", "[+SENTINEL <subcommand> …"),
             ("CONFIG RESETSTAT", "+OK"),
