@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use crate::access::{TypeName, View};
 use crate::acl::{Attempt, Context};
 use crate::canary::{Canary, is_planted};
-use crate::commands::{Handler, Renamed, keys_of, resolve};
+use crate::commands::{Handler, Renamed, keys_of, lookup, resolve};
 use crate::entry::{By, Unblock};
 use crate::error::ReplyError;
 use crate::machine::{Outcome, Run, Sink, StateMachine};
@@ -233,7 +233,7 @@ impl StateMachine {
         if is_planted(Canary::WakeUpLost) {
             while self.keyspace.next_ready().is_some() {}
         }
-        answer(source, Outcome::Reply(reply), sink);
+        answer((source, spec.name.as_bytes()), Outcome::Reply(reply), sink);
     }
 
     /// Those whose deadline has come are answered that nothing came.
@@ -286,7 +286,7 @@ impl StateMachine {
         for number in meant {
             mark::reached(Mark::WaiterForgotten);
             if let Some(waiter) = self.keyspace.waiters.remove(number) {
-                answer(waiter.source, Outcome::GivenUp, sink);
+                answer((waiter.source, waiter.name()), Outcome::GivenUp, sink);
             }
         }
     }
@@ -298,7 +298,7 @@ impl StateMachine {
             Unblock::Error => Reply::Error(UNBLOCKED),
             Unblock::Timeout => Reply::NilArray, // whatever it answers where it can't wait
         };
-        answer(waiter.source, Outcome::Reply(reply), sink);
+        answer((waiter.source, waiter.name()), Outcome::Reply(reply), sink);
     }
 
     /// Requests of a gateway's incarnation that wait: (sequence, position) of each.
@@ -319,8 +319,14 @@ fn moment(time: Option<UnixMillis>) -> u64 {
     time.map_or(NEVER, |time| time.0.min(NEVER - 1))
 }
 
-fn answer(source: Source, outcome: Outcome<'_>, sink: &mut dyn Sink) {
+/// Tells how the command of this name has ended.
+fn answer((source, name): (Source, &[u8]), outcome: Outcome<'_>, sink: &mut dyn Sink) {
     if sink.wants(source.node, source.incarnation) {
+        if let Outcome::Reply(Reply::Error(error)) = &outcome
+            && let Some(spec) = lookup(name)
+        {
+            sink.failed(spec, error);
+        }
         sink.served(source.sequence, source.position, outcome);
     }
 }

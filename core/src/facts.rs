@@ -47,6 +47,8 @@ pub struct Holdings {
     pub library_bytes: u64,
     /// Keys that somebody waits for, on any node.
     pub awaited_keys: u64,
+    /// Those of them whose deletion would end somebody's wait.
+    pub ending_keys: u64,
     /// Requests that wait for a key, and not for ever.
     pub timed_requests: u64,
 }
@@ -221,6 +223,7 @@ impl StateMachine {
             functions: functions as u64,
             library_bytes: library_bytes as u64,
             awaited_keys: awaited_keys as u64,
+            ending_keys: self.keyspace.waiters.ending_keys() as u64,
             timed_requests: timed_requests as u64,
         }
     }

@@ -60,6 +60,8 @@ pub trait Sink {
     fn committed(&mut self) {}
     /// That request waits for a key: its reply comes later, as `served`.
     fn blocked(&mut self, _sequence: u64, _position: u32) {}
+    /// A command that has waited ends with this error. Its outcome follows.
+    fn failed(&mut self, _spec: &'static CommandSpec, _error: &ReplyError) {}
     /// The outcome of a request that has waited.
     fn served(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
     /// A client of a wanted gateway is subscribed to nothing any more, for its gateway was given up: it misses messages from here on.

@@ -68,6 +68,11 @@ impl Waiter {
         Self { source, db, argv, deadline, again: NEVER, keys, user: None }
     }
 
+    /// Its command's name, as it was written.
+    pub(crate) fn name(&self) -> &[u8] {
+        self.argv.first().map_or(&[], |name| name)
+    }
+
     /// The keys it waits for, each once.
     pub(crate) fn keys(&self) -> &[Box<[u8]>] {
         &self.keys
@@ -97,8 +102,7 @@ impl Waiter {
 
     /// Whether it waits only while its keys are there.
     fn ends_with_its_keys(&self) -> bool {
-        let name = self.argv.first().and_then(|name| lookup(name));
-        let handler = name.map(|spec| spec.handler);
+        let handler = lookup(self.name()).map(|spec| spec.handler);
         matches!(handler, Some(Handler::Block { awaits: Awaits::AllWhileThere, .. }))
     }
 
@@ -117,6 +121,15 @@ impl Waiters {
     /// How many keys somebody waits for, and how many wait until a deadline.
     pub(crate) fn size(&self) -> (usize, usize) {
         (self.by_key.len(), self.deadlines.len())
+    }
+
+    /// How many of those keys somebody waits for only while they are there.
+    pub(crate) fn ending_keys(&self) -> usize {
+        let keys = || self.ending.iter().map(|(db, key, _)| Some((db, key)));
+        keys()
+            .zip(core::iter::once(None).chain(keys()))
+            .filter(|(key, before)| key != before)
+            .count()
     }
 
     pub(crate) const fn digest(&self) -> u128 {

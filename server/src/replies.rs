@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::acl::{Changed, Denial};
-use steadfast_core::commands::Flags;
+use steadfast_core::commands::{CommandSpec, Flags};
+use steadfast_core::error::ReplyError;
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::mark::{self, Mark};
 use steadfast_core::pubsub::Subscriber;
@@ -169,6 +170,10 @@ impl<C: Clock> Sink for Replies<'_, C> {
             begin_to_wait(self.waiting, (sequence, position), (client, ticket));
         }
         self.tell_own(reader); // it may end without an answer, and "nothing" is one that can grow old
+    }
+
+    fn failed(&mut self, spec: &'static CommandSpec, error: &ReplyError) {
+        self.activity.commands.fail(spec.name, error);
     }
 
     fn served(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {

@@ -146,6 +146,12 @@ impl Commands {
         self.of(name).rejected += 1;
     }
 
+    /// A command that was counted when it began to wait has answered an error.
+    pub(crate) fn fail(&mut self, name: &'static str, error: &ReplyError) {
+        self.of(name).failed += 1;
+        self.note_error(error);
+    }
+
     /// An error was answered.
     pub(crate) fn note_error(&mut self, error: &ReplyError) {
         self.errors_in_all += 1;

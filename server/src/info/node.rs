@@ -61,7 +61,7 @@ pub(super) fn clients(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) 
     out.put("clients_in_timeout_table", holdings.timed_requests);
     out.put("total_watched_keys", all.watched_keys);
     out.put("total_blocking_keys", holdings.awaited_keys);
-    out.put("total_blocking_keys_on_nokey", 0);
+    out.put("total_blocking_keys_on_nokey", holdings.ending_keys);
 }
 
 /// Every node takes writes, so each says that it is a master.

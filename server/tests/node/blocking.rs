@@ -289,3 +289,26 @@ fn a_node_that_is_left_alone_lets_go() {
         (said(&mut pusher, "LLEN q") != "0").then_some(())
     });
 }
+
+/// Keys that somebody waits for while they are there are told, and an error that ends a wait counts as any other.
+#[test]
+fn waits_that_fail_are_counted() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    assert_eq!(said(&mut client, "XGROUP CREATE jobs group $ MKSTREAM"), "OK");
+    let read = "XREADGROUP GROUP group worker BLOCK 0 STREAMS jobs >";
+    let mut readers = [waits(&node, read, 1), waits(&node, read, 2)];
+    let _other = waits(&node, "BLPOP list 0", 3);
+    assert_eq!(node.info("total_blocking_keys").as_deref(), Some("2"));
+    assert_eq!(node.info("total_blocking_keys_on_nokey").as_deref(), Some("1"));
+    assert_eq!(said(&mut client, "DEL jobs"), "1");
+    for reader in &mut readers {
+        assert!(heard(reader).starts_with("-NOGROUP"));
+    }
+    let info = said(&mut client, "INFO everything");
+    let of_reads = info.lines().find(|line| line.starts_with("cmdstat_xreadgroup:calls=2,"));
+    assert!(of_reads.is_some_and(|line| line.ends_with("failed_calls=2")), "{info}");
+    assert!(info.contains("errorstat_NOGROUP:count=2"), "{info}");
+    assert!(info.contains("total_blocking_keys_on_nokey:0"), "{info}");
+}
