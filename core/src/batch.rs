@@ -117,8 +117,8 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) {
         self.tell_touched(handled.is_some().then_some(request.client), sink);
-        if !matches!(request.body, Body::Transaction(_)) {
-            self.deliver(sink); // what a transaction subscribes to is confirmed by its reply
+        if self.keyspace.acl.has_news() && !matches!(request.body, Body::Transaction(_)) {
+            self.tell_of_users(sink);
         }
         match handled {
             Some(Handled::Outcome(outcome)) => sink.reply(sequence, position, outcome),

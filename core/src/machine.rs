@@ -66,8 +66,8 @@ pub trait Sink {
     fn served(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
     /// A client of a wanted gateway is subscribed to nothing any more, for its gateway was given up: it misses messages from here on.
     fn cut_off(&mut self, _subscriber: Subscriber) {}
-    /// A client of a wanted gateway is subscribed to what was published. It hears of it in front of the reply of the command that has
-    /// published it, and behind that of the transaction; either is the next reply here.
+    /// A client of a wanted gateway is subscribed to what was published. It hears of it behind the reply of the request that has published
+    /// it, as in Redis 7.2 and later: a client that reads one reply for each command gets that first.
     fn message(&mut self, _to: Subscriber, _message: &Reply<'_>) {}
     /// These keys were read and changed, by a request of this client if it is one of a wanted gateway; in front of its reply and messages.
     fn touched(&mut self, _by: Option<u64>, _touched: &Touched, _state: &StateMachine) {}

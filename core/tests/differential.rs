@@ -87,10 +87,7 @@ impl Runner for Differential<'_> {
         if argv[0].to_ascii_uppercase().ends_with(b"SUBSCRIBE") {
             self.listening.insert(name);
         }
-        // What a transaction sends stands behind its answer.
-        let is_exec = argv[0].eq_ignore_ascii_case(b"EXEC");
-        let lines = if is_exec { [answer, heard] } else { [heard, answer] };
-        Ok([lines.concat(), self.served()].concat().join("\n"))
+        Ok([answer, heard, self.served()].concat().join("\n"))
     }
 }
 

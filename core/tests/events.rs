@@ -64,7 +64,7 @@ fn every_key_that_ends_is_told_once() {
         assert!(ended < new && new < at(&format!("set {key}")), "{key}");
     }
     let early = heard.messages.iter().take_while(|(_, _, answered)| *answered == 0);
-    assert!(early.count() > 1000, "they end before the first command");
+    assert_eq!(early.count(), 1000, "as many as may end before the first command");
 }
 
 /// A string that is set with a deadline in the past was there, and has ended.

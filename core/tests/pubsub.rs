@@ -86,7 +86,7 @@ fn what_is_taken_back_is_not_published() {
     assert_eq!(world.say("PUBSUB NUMSUB a"), "[a :1]");
 }
 
-/// A message stands in front of the reply of its command, and behind that of its transaction.
+/// A message stands behind the reply of its command, or of its transaction.
 #[test]
 fn messages_have_their_place_among_replies() {
     let mut world = World::new();
@@ -94,7 +94,7 @@ fn messages_have_their_place_among_replies() {
     let parcel = batch_of(3, 0, &[words("SET k 1"), words("PUBLISH a x"), words("SET k 2")]);
     let parcel = world.parcel(&parcel);
     let heard = world.entry(&[parcel]);
-    assert_eq!(heard.messages, [(3, ">[message a x]".to_owned(), 1)]);
+    assert_eq!(heard.messages, [(3, ">[message a x]".to_owned(), 2)]);
     let mut batch = Vec::new();
     let calls = [(0, words("SUBSCRIBE b")), (0, words("PUBLISH b x")), (0, words("UNSUBSCRIBE b"))];
     steadfast_core::entry::push_transaction(&mut batch, 3, world::NO_LIMIT, &[], &calls);

@@ -213,14 +213,14 @@ impl Client {
         self.line.borrow_mut().subscribing = true;
     }
 
-    /// Whether a command has to wait for the replies before it. Behind HELLO and MONITOR messages look otherwise, or come at all, and they
-    /// overtake replies. Others wait until it is known what the client is subscribed to: only in RESP2, and not those that subscribers may
-    /// run in any case.
+    /// Whether a command has to wait for the replies before it. Behind HELLO and MONITOR messages look otherwise, or come at all, and
+    /// they overtake replies. PING, ECHO and QUIT tell a subscriber that it has all messages, also those of its own last command. Others
+    /// wait until it is known what the client is subscribed to: only in RESP2, and not those that subscribers may run in any case.
     pub(crate) fn awaits_replies(&self, argv: &[&[u8]]) -> bool {
-        let changes_messages = argv.first().is_some_and(|name| {
-            name.eq_ignore_ascii_case(b"HELLO") || name.eq_ignore_ascii_case(b"MONITOR")
-        });
-        if changes_messages && !self.line.borrow().is_empty() {
+        let is = |name: &[u8]| argv.first().is_some_and(|own| own.eq_ignore_ascii_case(name));
+        let changes_messages = is(b"HELLO") || is(b"MONITOR");
+        let is_barrier = self.subscriber.get() && (is(b"PING") || is(b"ECHO") || is(b"QUIT"));
+        if (changes_messages || is_barrier) && !self.line.borrow().is_empty() {
             return true;
         }
         let is_open = !self.line.borrow().subscribing;
@@ -251,8 +251,8 @@ impl Line {
         self.error = Some(error.clone());
     }
 
-    /// What its client is told without asking. It stands behind everything whose effects came before it: replies of later commands
-    /// are not known yet, so that is what is in the output.
+    /// What its client is told without asking. It stands behind everything whose effects came before it: later commands have not been
+    /// applied, so that is what is in the output.
     pub(crate) fn push(
         &mut self,
         protocol: Protocol,

@@ -181,10 +181,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("OBJECT|REFCOUNT", "is 1"),
     ("PING", "inside MULTI it answers a subscriber as everybody"),
     ("PSUBSCRIBE", SUBSCRIPTIONS),
-    (
-        "PUBLISH",
-        "counts the receivers in the whole cluster; what a transaction sends to its own connection comes behind EXEC's reply",
-    ),
+    ("PUBLISH", "counts the receivers in the whole cluster"),
     ("PUBSUB|CHANNELS", WHOLE_CLUSTER),
     ("PUBSUB|NUMPAT", WHOLE_CLUSTER),
     ("PUBSUB|NUMSUB", WHOLE_CLUSTER),

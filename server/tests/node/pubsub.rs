@@ -35,8 +35,8 @@ fn both_protocols_are_told() {
         assert_eq!(heard(&mut old), told);
     }
     send(&mut new, &["SUBSCRIBE a", "SET k v", "GET k", "PUBLISH a 1", "PING"]);
-    for told in [">[subscribe a 1]", "OK", "v", ">[message a 1]", "2", "PONG"] {
-        assert_eq!(heard(&mut new), told, "its own message comes in front of its reply");
+    for told in [">[subscribe a 1]", "OK", "v", "2", ">[message a 1]", "PONG"] {
+        assert_eq!(heard(&mut new), told, "its own message comes behind its reply");
     }
     assert_eq!(heard(&mut old), "[message a 1]");
     assert_eq!(said(&mut publisher, "PUBLISH cc 2"), "1");
