@@ -13,11 +13,15 @@ use steadfast_core::entry::{self, Part};
 use steadfast_core::mark::{self, Mark};
 use steadfast_replication::gateway::PARCEL_BYTES_MAX;
 
+/// Room for requests that stays when they have gone: a huge one leaves no huge buffer behind.
+const OPEN_BYTES_KEPT: usize = 16 * PARCEL_BYTES_MAX;
+
 /// Batches under way and requests waiting for a number.
 #[derive(Debug)]
 pub(crate) struct Batches<O> {
-    /// Encoded requests without a number, oldest first.
+    /// Encoded requests without a number, oldest first, from `start` on.
     open: Vec<u8>,
+    start: usize,
     waiting: VecDeque<Waiting<O>>,
     numbered: VecDeque<Numbered<O>>,
     parcels_inflight: usize,
@@ -72,6 +76,7 @@ impl<O> Batches<O> {
     pub(crate) const fn new() -> Self {
         Self {
             open: Vec::new(),
+            start: 0,
             waiting: VecDeque::new(),
             numbered: VecDeque::new(),
             parcels_inflight: 0,
@@ -89,7 +94,7 @@ impl<O> Batches<O> {
 
     /// Bytes of requests without a number.
     pub(crate) fn waiting_bytes(&self) -> usize {
-        self.open.len()
+        self.open.len() - self.start
     }
 
     /// How many of them there are.
@@ -136,15 +141,20 @@ impl<O> Batches<O> {
             bytes += request.bytes;
             count += 1;
         }
-        let whole = bytes == self.open.len();
-        let rest = if whole { Vec::new() } else { self.open.split_off(bytes) };
-        let batch = std::mem::replace(&mut self.open, rest);
         let owners = self.waiting.drain(..count).map(|w| Some((w.deadline, w.owner))).collect();
+        let open = std::mem::take(&mut self.open);
+        self.hand_out(origin, &open[self.start..self.start + bytes], owners, &mut emit);
+        self.open = open;
+        self.forget(bytes);
+    }
 
-        self.hand_out(origin, &batch, owners, &mut emit);
-        if whole {
-            self.open = batch;
-            self.open.clear();
+    /// The first bytes wait no more. Those behind them move only when they are fewer than what has gone: much may wait, and to move it for
+    /// each parcel would take time by its square.
+    fn forget(&mut self, bytes: usize) {
+        self.start += bytes;
+        if self.start >= self.waiting_bytes() {
+            self.open.drain(..std::mem::take(&mut self.start));
+            self.open.shrink_to(OPEN_BYTES_KEPT.max(2 * self.open.len()));
         }
     }
 
@@ -232,7 +242,7 @@ impl<O> Batches<O> {
             bytes += request.bytes;
             refused(request.owner);
         }
-        self.open.drain(..bytes);
+        self.forget(bytes);
     }
 
     /// Owners of numbered requests past their deadline: what became of them is unknown. The batches stay.
@@ -261,7 +271,7 @@ impl<O> Batches<O> {
 
     /// Everyone owed an answer, for a node that stops: (waiting, numbered).
     pub(crate) fn abandon(&mut self, mut refused: impl FnMut(O), unknown: impl FnMut(O)) {
-        self.open.clear();
+        self.forget(self.waiting_bytes());
         self.waiting.drain(..).for_each(|request| refused(request.owner));
         self.passed(u64::MAX, unknown);
     }
@@ -356,6 +366,25 @@ mod tests {
         assert_eq!(batches.settle(2, 0), Some(3));
         assert_eq!(batches.settle(4, 0), None, "a batch answers with its last part");
         assert_eq!(batches.settle(5, 0), Some(4));
+    }
+
+    /// A backlog leaves parcel by parcel with the bytes that it came with, is moved less than once meanwhile, and gives its room back.
+    #[test]
+    fn a_backlog_is_not_moved_for_each_parcel() {
+        const BYTES: usize = PARCEL_BYTES_MAX / 2 + 1;
+        let (mut batches, mut moved) = (Batches::new(), 0);
+        for owner in 0..100_u8 {
+            batches.push(at(1), owner, |open| open.resize(open.len() + BYTES, owner));
+        }
+        let last = |batches: &Batches<u8>| batches.open.last().map(std::ptr::from_ref);
+        for owner in 0..100 {
+            let before = last(&batches);
+            batches.number(ORIGIN, |_, op| assert!(op.ends_with(&vec![owner; BYTES])));
+            assert_eq!(batches.waiting_bytes(), usize::from(99 - owner) * BYTES);
+            moved += if last(&batches) == before { 0 } else { batches.waiting_bytes() };
+        }
+        assert!(moved <= 100 * BYTES, "{moved}");
+        assert!(batches.open.capacity() <= OPEN_BYTES_KEPT);
     }
 
     /// After an install the state may have passed batches whose replies never came by.
