@@ -29,11 +29,16 @@ use super::syncer::{Synced, Task};
 use super::syncing::Unsynced;
 use super::worker::{self, Job, Load, PIECES_MAX, Reading, StateFile, WorkerLink, Workers};
 use super::{
-    Doing, HardState, LogConfig, LogEntry, NodeMeta, SnapshotMeta, StoreError, reserve, snapshot,
+    Doing, Fsync, HardState, LogConfig, LogEntry, NodeMeta, SnapshotMeta, StoreError, reserve,
+    snapshot,
 };
 
 /// A larger buffer than this is given back after use.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
+/// To write so many zeroes takes the disk longer than to note that room is used.
+const LARGE_GROUP_BYTES: u64 = 128 << 10;
+/// Fewer say nothing of those to come.
+const GROUPS_JUDGED_MIN: u64 = 8;
 
 /// See the file's head.
 pub struct LogStore<D: Disk> {
@@ -233,7 +238,7 @@ impl<D: Disk> LogStore<D> {
         let doing = || format!("write {}", self.disk.describe(&name));
         active.file.write_at(&self.buffer, active.offset).doing(doing)?;
         active.offset += self.buffer.len() as u64;
-        self.unsynced.wrote(self.buffer.len() as u64);
+        self.unsynced.wrote(self.buffer.len() as u64, active.bytes.saturating_sub(active.offset));
         if self.buffer.capacity() > BUFFER_BYTES_KEPT {
             self.buffer = Vec::new();
         }
@@ -265,6 +270,14 @@ impl<D: Disk> LogStore<D> {
             self.note_sync((synced, began.elapsed()), self.group)?;
         }
         Ok(())
+    }
+
+    /// The same for those up to this one, which a sync beside the log has mostly seen to.
+    pub(super) async fn sync_up_to(&mut self, group: u64) -> Result<(), StoreError> {
+        if self.synced < group {
+            self.end_flight().await?;
+        }
+        if self.synced < group { self.sync().await } else { Ok(()) }
     }
 
     /// What makes them durable while the log goes on; none if there can't be another handle of the file.
@@ -413,7 +426,15 @@ impl<D: Disk> LogStore<D> {
             return Err(AppendError::NoSpace);
         }
         let file = self.disk.create(SPARE).doing(doing)?;
-        Ok(Fill::new(file, bytes, self.config.fsync, described))
+        Ok(Fill::new(file, bytes, !self.wants_zeroes(), described))
+    }
+
+    /// Whether the next segment is worth writing twice: answers wait for syncs, and those of the segment in use were of little each.
+    fn wants_zeroes(&self) -> bool {
+        let groups = self.segments.back().map_or(0, |facts| self.group + 1 - facts.first_group);
+        let written = self.active.as_ref().map_or(0, |active| active.offset);
+        let are_large = groups >= GROUPS_JUDGED_MIN && written / groups >= LARGE_GROUP_BYTES;
+        self.config.fsync == Fsync::Always && !are_large
     }
 
     /// Makes a snapshot whose state has come the newest. The log is synced before: the file says how far it reached.

@@ -1,6 +1,6 @@
 //! The next segment. It is filled with zeroes before it is used, so that an append is an overwrite: it needs no room and no metadata. That
-//! is done beside the log while the segment before it is in use. Where no answer waits for a sync the file system is asked for the room
-//! alone: to write each byte of the log twice took 8 % of a `SET`.
+//! is done beside the log while the segment before it is in use. Where no answer waits for a sync, or each sync is of much, the file system
+//! is asked for the room alone: to write each byte of the log twice costs more then.
 
 use std::io::ErrorKind;
 
@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::ports::File;
 
-use super::{Doing, Fsync, StoreError};
+use super::{Doing, StoreError};
 
 /// Zeroes that are written at once, and synced: short enough not to hold up an append on the same disk.
 static ZEROES: [u8; 256 << 10] = [0; 256 << 10];
@@ -41,8 +41,7 @@ pub(super) struct Fill<F> {
 }
 
 impl<F: File> Fill<F> {
-    pub(super) fn new(file: F, bytes: u64, fsync: Fsync, described: String) -> Self {
-        let is_room_enough = fsync != Fsync::Always;
+    pub(super) fn new(file: F, bytes: u64, is_room_enough: bool, described: String) -> Self {
         Self { beside: file.again().ok(), file, zeroed: 0, bytes, is_room_enough, described }
     }
 

@@ -1,7 +1,8 @@
 //! When the log is synced if no answer waits for it (`Fsync::EverySecond`, `Fsync::No`): beside it, so that neither an append nor the event
-//! loop is held up. Twice a second, so that nothing stays unsynced for more than one; and after some megabytes, so that a segment which is
-//! full has little left to be synced.
+//! loop is held up. Twice a second, so that nothing stays unsynced for more than one; and after some megabytes, ever fewer towards the end
+//! of a segment: appends do wait for what is left to be synced when it is full.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -13,7 +14,8 @@ use super::syncer::Synced;
 const EVERY: Duration = Duration::from_millis(500);
 /// For how long anything may be unsynced: who writes more then waits.
 const WAITED_FOR: Duration = Duration::from_secs(1);
-const BYTES_MAX: u64 = 4 << 20;
+/// Bytes after which a sync begins: as many as the segment has room for, within these.
+const BYTES: RangeInclusive<u64> = 128 << 10..=4 << 20;
 
 /// What was written and is not known to be durable.
 #[derive(Debug)]
@@ -22,6 +24,8 @@ pub(super) struct Unsynced {
     /// When the first of it was written that no sync has begun for, and how many bytes that is.
     since: Option<Instant>,
     bytes: u64,
+    /// A sync is to begin for it as soon as one can.
+    is_urgent: bool,
     flight: Option<Flight>,
 }
 
@@ -37,20 +41,27 @@ pub(super) struct Flight {
 
 impl Unsynced {
     pub(super) const fn new(fsync: Fsync) -> Self {
-        Self { fsync, since: None, bytes: 0, flight: None }
+        Self { fsync, since: None, bytes: 0, is_urgent: false, flight: None }
     }
 
-    pub(super) fn wrote(&mut self, bytes: u64) {
+    /// So many bytes were written, and the segment has `room` for so many more.
+    pub(super) fn wrote(&mut self, bytes: u64, room: u64) {
         if self.fsync != Fsync::Always {
             self.since.get_or_insert_with(Instant::now);
             self.bytes += bytes;
+            self.is_urgent |= self.bytes >= room.clamp(*BYTES.start(), *BYTES.end());
         }
+    }
+
+    /// Somebody will soon need all that was written to be durable.
+    pub(super) const fn hurry(&mut self) {
+        self.is_urgent = self.since.is_some();
     }
 
     /// When a sync is to begin. One at a time.
     pub(super) fn due(&self) -> Option<Instant> {
         let since = self.since.filter(|_| self.flight.is_none())?;
-        if self.bytes >= BYTES_MAX {
+        if self.is_urgent {
             return Some(since);
         }
         (self.fsync == Fsync::EverySecond).then(|| since + EVERY)
@@ -67,12 +78,33 @@ impl Unsynced {
     pub(super) fn begin(&mut self, group: u64) -> oneshot::Sender<Synced> {
         let (told, synced) = oneshot::channel();
         let since = self.since.take().unwrap_or_else(Instant::now);
-        (self.bytes, self.flight) = (0, Some(Flight { group, since, synced }));
+        (self.bytes, self.is_urgent) = (0, false);
+        self.flight = Some(Flight { group, since, synced });
         told
     }
 
     /// The one under way.
     pub(super) const fn flight(&mut self) -> &mut Option<Flight> {
         &mut self.flight
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Little is left unsynced when a segment is full, for few syncs more.
+    #[tokio::test]
+    async fn syncs_come_sooner_towards_the_end_of_a_segment() {
+        let (mut unsynced, mut syncs) = (Unsynced::new(Fsync::No), 0);
+        for groups_left in (1..3950).rev() {
+            unsynced.wrote(4096, groups_left * 4096);
+            if unsynced.due().is_some() {
+                drop(unsynced.begin(0));
+                *unsynced.flight() = None;
+                syncs += 1;
+            }
+        }
+        assert!(unsynced.bytes < *BYTES.start() && syncs < 10, "{} {syncs}", unsynced.bytes);
     }
 }

@@ -187,6 +187,8 @@ struct Saving {
     number: u64,
     meta: SnapshotMeta,
     compact_to: u64,
+    /// The last group of the log when it began.
+    group: u64,
 }
 
 struct Writer<D: Disk> {

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout};
 
-use crate::world::{Op, SMALL, World, look, meta, run};
+use crate::world::{Op, SMALL, World, look, meta, run, snapshot_meta, state_pieces};
 
 /// With a sync a second, what still fits into the segment in use is synced on a full disk, too.
 #[test]
@@ -106,6 +106,51 @@ fn appends_go_on_beside_a_sync() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
             assert!(waits <= waits_max && (waits > 0) == (waits_max > 0), "{sync_time}: {waits}");
+        }
+    });
+}
+
+/// Nor does it wait for the sync that a snapshot needs of the log; what led to the snapshot is durable with it all the same.
+#[test]
+fn appends_go_on_beside_a_snapshot() {
+    run(async {
+        let config = LogConfig { fsync: Fsync::No, segment_bytes: 1 << 18, ..SMALL };
+        let disk = MemoryDisk::default();
+        let (mut world, _) = World::start(disk.clone(), config).await.expect("it is new");
+        for count in [1, 5] {
+            assert!(world.act(&Op::Append { count, bytes: 20 }).await);
+        }
+        disk.set_sync_time(Duration::from_millis(55));
+        let term = world.now().term_of(6).expect("it was appended");
+        let (meta, pieces) = (snapshot_meta(6, term), state_pieces(6, term));
+        world.ask(LogRequest::SaveSnapshot { meta, pieces, compact_to: 0 }).await;
+        for _ in 0..50 {
+            let asked = Instant::now();
+            assert!(world.act(&Op::Append { count: 1, bytes: 20 }).await);
+            assert!(asked.elapsed().is_zero());
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        let left = look(&disk.after_power_cut(|| false), config).await.expect("it is whole");
+        assert_eq!(left.snapshot.map(|(meta, _)| meta.index), Some(6));
+    });
+}
+
+/// Where each sync is of much the next segment is not written twice: it takes one operation of the disk, and not one for each piece.
+#[test]
+fn large_groups_need_no_zeroes() {
+    run(async {
+        let config = LogConfig { segment_bytes: 8 << 20, ..SMALL };
+        for (bytes, is_filled) in [(100 << 10, true), (200 << 10, false)] {
+            let disk = MemoryDisk::default();
+            let (mut world, _) = World::start(disk.clone(), config).await.expect("it is new");
+            let mut most = 0;
+            while !disk.files().contains_key("spare") {
+                let before = disk.operations();
+                assert!(world.act(&Op::Append { count: 1, bytes }).await);
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                most = most.max(disk.operations() - before);
+            }
+            assert_eq!(most > 32, is_filled, "{bytes}: {most}");
         }
     });
 }

@@ -30,7 +30,8 @@ impl<D: Disk> Writer<D> {
         let begun = self.store.begin_snapshot(&meta);
         let offset = snapshot::head_bytes(&meta);
         let described = self.store.disk.describe(&snapshot::own_part_name(meta.index));
-        self.saving = Some(Saving { number, meta, compact_to });
+        self.saving = Some(Saving { number, meta, compact_to, group: self.store.group });
+        self.store.unsynced.hurry();
         match begun {
             Ok(file) => {
                 let save = Save { file, number, offset, described, pieces };
@@ -40,7 +41,8 @@ impl<D: Disk> Writer<D> {
         }
     }
 
-    /// All of the state is durable, or it came to nothing. The log is synced before the file gets its head, which says how far it reached.
+    /// All of the state is durable, or it came to nothing. The log that led to it is synced before the file gets its head, which says how
+    /// far that was durable.
     pub(super) async fn saved(&mut self, saved: Saved<D::File>) -> Result<(), StoreError> {
         let Saved { file, number, outcome } = saved;
         let measured = match outcome {
@@ -53,8 +55,8 @@ impl<D: Disk> Writer<D> {
         let Some(measured) = measured else { return self.abandon_save().await };
         (saving.meta.bytes, saving.meta.checksum) = measured;
         let meta = saving.meta.clone();
-        self.store.sync().await.map_err(StoreError::made_final)?;
-        let head = snapshot::Head { meta, group: self.store.group, birth: 0 };
+        self.store.sync_up_to(saving.group).await.map_err(StoreError::made_final)?;
+        let head = snapshot::Head { meta, group: self.store.synced, birth: 0 };
         let storage_id = self.store.meta.storage_id;
         self.ask_worker(Job::Publish(Publish { file, number, storage_id, head })).await
     }
