@@ -12,14 +12,15 @@ LOAD is `cargo build --release --example load`, PEER the path of a redis-server 
     footprint   resident bytes for each key, item or member of a dozen data sets
     recovery    from the start to the first right DBSIZE, with a million keys: out of the log, and out of a snapshot
     equal       milliseconds at the same load of both, reads and writes that come when they are due (`--example open_loop` beside LOAD)
-    flat        what a GET costs with ten million keys, against a hundred thousand
+    flat        what a GET and a SET cost with ten million keys, against a hundred thousand
     connections ten thousand of them: resident bytes of each that is idle, and what a GET costs
     profile     where the time of both goes with a sync a second: the kernel's part, and the dearest functions (needs perf; only if named)
 
 Prints medians, and the ratio of Steadfast's figure to the peer's: the median of the rounds' ratios, with its 95 % confidence interval (of
 fewer than six rounds there is none: the lowest and the highest stand there). CPU time for a request, of all threads, is what to trust; rates
-and times are this machine's at this moment. `null` is Steadfast's GET against a server that says OK to whatever comes; where both sync before
-each answer, what a sync of the disk takes stands above."""
+and times are this machine's at this moment. `null` is Steadfast's GET against a server that says OK to whatever comes, and `limit` is that server
+against the peer: what a store that cost nothing would reach. Where both sync before each answer these are SETs, which that server syncs as well, and
+what a sync of the disk takes stands above."""
 
 import argparse
 import collections
@@ -236,10 +237,11 @@ def workload(arguments, server, name, shape, is_prepared=False):
 
 
 def commands(arguments, top, fsync, names=None):
-    if fsync == "always":
+    is_synced = fsync == "always"
+    if is_synced:
         print(f"a sync of the disk: {sync_time(top):.3f} ms (median)")
     both = servers(arguments, top, fsync)
-    null = Server([arguments.load, "--null", "{port}"], top, listens)
+    null = Server([arguments.load, "--null", "{port}", *(["--log", "null.log"] if is_synced else [])], top, listens)
     print(f"{'':9} {'clients':>7}  {'CPU us':34} {'a second':40} {'p50 ms':34} {'p99 ms':34} p99.9 ms")
 
     def row(title, pair, name, shape):
@@ -252,7 +254,9 @@ def commands(arguments, top, fsync, names=None):
             for name in names or arguments.commands:
                 if name not in ("queue", "mixed") or shape[1] == 1:
                     row(name, both, name, shape)
-            row("null", both | {"peer": null}, "GET", shape)
+            name = "SET" if is_synced else "GET"
+            row("null", both | {"peer": null}, name, shape)
+            row("limit", both | {"steadfast": null}, name, shape)
     finally:
         for server in (null, *both.values()):
             server.end()
@@ -354,19 +358,22 @@ def equal(arguments, top):
 
 
 def flat(arguments, top):
-    sizes, all_servers = {}, {}
-    for keys in (KEYS, 100 * KEYS):
-        for name, server in servers(arguments, top, None).items():
+    """Writes go on for long, in pipelines as well: what snapshots cost is part of them."""
+    servers_of = {keys: servers(arguments, top, None) for keys in (KEYS, 100 * KEYS)}
+    for keys, both in servers_of.items():
+        for server in both.values():
             load(arguments, server, FILL, keys, "--fill", "--pipeline", 16, "--bytes", 32, keys=keys)
-            all_servers[name, keys], sizes[server] = server, keys
             settled(server)
-    found = in_turns(arguments, all_servers, lambda server: load(arguments, server, COMMANDS["GET"], arguments.units, keys=sizes[server]))
-    costs = {which: statistics.median(row["cpu"] for row in rows) for which, rows in found.items()}
-    for name in ("steadfast", "peer"):
-        few, many = costs[name, KEYS], costs[name, 100 * KEYS]
-        print(f"{name}: a GET takes {few:.2f} us with {KEYS} keys, {many:.2f} with a hundred times as many: {many / few:.2f}", flush=True)
-    for server in sizes:
-        server.end()
+    for name, pipeline, units in (("GET", 1, arguments.units), ("SET", 1, arguments.units), ("SET", 16, 10 * arguments.units)):
+        for which in ("steadfast", "peer"):
+            def measure(keys):
+                return load(arguments, servers_of[keys][which], COMMANDS[name], units, "--pipeline", pipeline, "--bytes", 32, keys=keys)
+
+            found = in_turns(arguments, {"steadfast": 100 * KEYS, "peer": KEYS}, measure)
+            print(f"{which:9} {name} 50x{pipeline:<2} CPU us with {100 * KEYS} keys to those with {KEYS}: {told(found, 'cpu')}", flush=True)
+    for both in servers_of.values():
+        for server in both.values():
+            server.end()
 
 
 def connections(arguments, top):

@@ -3,18 +3,22 @@
 //!
 //! Usage: `load [OPTIONS] -- COMMAND WORD.. [; COMMAND WORD..]`. In a word `__data__` stands for a value, `__rand__` for a number below
 //! `--keys`, and `__unit__` for one that is the same all over the unit. Prints one line of JSON. `load --null PORT` is a server that says
-//! OK to whatever comes: what it costs is what any server costs.
+//! OK to whatever comes: what it costs is what any server costs. With `--log FILE` it syncs what has come before it says so.
 
 #![allow(clippy::print_stdout)] // what it is for
 
 use std::collections::VecDeque;
 use std::error::Error;
+use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use rustix::buffer::spare_capacity;
+use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 
 /// See the file's head.
@@ -48,6 +52,9 @@ struct Arguments {
     /// Be a server that says OK to everything, on this port.
     #[arg(long)]
     null: Option<u16>,
+    /// As that server, sync all that comes into this file before it is answered.
+    #[arg(long, requires = "null")]
+    log: Option<PathBuf>,
     #[arg(last = true)]
     words: Vec<String>,
 }
@@ -222,7 +229,7 @@ fn watch(poll: &impl std::os::fd::AsFd, stream: &TcpStream, at: usize) -> Outcom
 fn main() -> Outcome<()> {
     let arguments = Arguments::parse();
     if let Some(port) = arguments.null {
-        return say_ok(port);
+        return say_ok(port, arguments.log.as_deref().map(Log::create).transpose()?);
     }
     let mut draw = Draw(0x9E37_79B9_7F4A_7C15);
     let value: String =
@@ -292,7 +299,39 @@ fn report(took: &mut [Duration], all: Duration, errors: u64) {
     );
 }
 
-fn say_ok(port: u16) -> Outcome<()> {
+/// The least that a log can do: it overwrites one file round and round, which needs neither room nor metadata.
+struct Log {
+    file: File,
+    offset: u64,
+    unwritten: Vec<u8>,
+    /// Connections that wait for the next sync.
+    waiting: Vec<usize>,
+}
+
+impl Log {
+    const BYTES: u64 = 16 << 20;
+
+    fn create(path: &Path) -> Outcome<Self> {
+        let mut file = File::create(path)?;
+        std::io::copy(&mut std::io::repeat(0).take(Self::BYTES), &mut file)?;
+        file.sync_all()?;
+        Ok(Self { file, offset: 0, unwritten: Vec::new(), waiting: Vec::new() })
+    }
+
+    /// Syncs, and answers who has waited for that.
+    fn commit(&mut self, connections: &mut [Option<Connection>]) -> Outcome<()> {
+        self.file.write_all_at(&self.unwritten, self.offset)?;
+        self.file.sync_data()?;
+        self.offset = (self.offset + self.unwritten.len() as u64) % Self::BYTES;
+        self.unwritten.clear();
+        for at in self.waiting.drain(..) {
+            connections[at].as_mut().map_or(Ok(()), Connection::flush)?;
+        }
+        Ok(())
+    }
+}
+
+fn say_ok(port: u16, mut log: Option<Log>) -> Outcome<()> {
     let listener = TcpListener::bind(("127.0.0.1", port))?;
     let poll = epoll::create(CreateFlags::CLOEXEC)?;
     epoll::add(&poll, &listener, EventData::new_u64(u64::MAX), EventFlags::IN)?;
@@ -300,7 +339,13 @@ fn say_ok(port: u16) -> Outcome<()> {
     let (mut events, mut bytes) = (Vec::with_capacity(1024), vec![0; 256 << 10]);
     loop {
         events.clear();
-        epoll::wait(&poll, spare_capacity(&mut events), None)?;
+        // All that comes without waiting shares a sync.
+        let due = log.as_mut().filter(|log| !log.waiting.is_empty());
+        let patience = due.is_some().then(Timespec::default);
+        epoll::wait(&poll, spare_capacity(&mut events), patience.as_ref())?;
+        if let Some(log) = due.filter(|_| events.is_empty()) {
+            log.commit(&mut connections)?;
+        }
         for event in &events {
             let at = event.data.u64();
             if at == u64::MAX {
@@ -314,15 +359,20 @@ fn say_ok(port: u16) -> Outcome<()> {
                 connections.push(Some(connection));
                 continue;
             }
-            let place = &mut connections[usize::try_from(at)?];
-            let Some(connection) = place else { continue };
+            let at = usize::try_from(at)?;
+            let Some(connection) = &mut connections[at] else { continue };
             match connection.stream.read(&mut bytes) {
                 Ok(count) if count > 0 => {
                     let whole = connection.messages.count(&bytes[..count])?;
                     (0..whole).for_each(|_| connection.unsent.extend(b"+OK\r\n"));
-                    connection.flush()?;
+                    if let Some(log) = &mut log {
+                        log.unwritten.extend(&bytes[..count]);
+                        log.waiting.push(at);
+                    } else {
+                        connection.flush()?;
+                    }
                 }
-                _ => *place = None,
+                _ => connections[at] = None,
             }
         }
     }
