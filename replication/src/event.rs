@@ -100,6 +100,8 @@ pub enum Input {
     },
     /// The log has no room (true) or has room again (false).
     NoSpace(bool),
+    /// The disk has so many bytes free, now that a snapshot is saved.
+    FreeBytes(u64),
     /// From now on a node may be silent for so long.
     SessionTime(Duration),
     /// This node is about to stop, or was asked to step down: if it leads, another is to lead.

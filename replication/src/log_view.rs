@@ -85,6 +85,11 @@ impl LogView {
         then.map_or_else(|| self.membership(), |(_, membership)| membership)
     }
 
+    /// Whether it has changed since the newest snapshot.
+    pub(crate) fn has_changed_members(&self) -> bool {
+        self.memberships.len() > 1
+    }
+
     /// A committed entry changed it.
     pub(crate) fn set_membership(&mut self, index: u64, membership: Membership) {
         self.memberships.push_back((index, membership));

@@ -1,6 +1,6 @@
 //! Writes the state down while commands go on: in steps between turns of the event loop, each small enough that no client notices,
-//! and no faster than the disk takes them. What changes meanwhile is kept as it was by the state machine; where that takes more memory than
-//! there is beside the data, the snapshot comes first.
+//! and no faster than the disk takes them. What changes meanwhile is kept as it was by the state machine: the more that is, the more is
+//! written at a time, and where it takes more memory than there is beside the data, the snapshot comes first.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,24 +9,31 @@ use bytes::Bytes;
 use steadfast_core::mark::{self, Mark};
 use steadfast_replication::gateway::{Intake, Piece};
 use steadfast_replication::ports::Clock;
+use steadfast_replication::storage::PIECES_MAX;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use crate::config::Config;
 use crate::shell::{SharedShell, Shell};
 
-/// Rest after each step, in multiples of what the step took: the event loop spends at most a quarter of its time on a snapshot.
+/// Rest after a step, in multiples of what the step took: the event loop spends at most a quarter of its time on a snapshot, but for what
+/// writes make it owe.
 const REST: u32 = 3;
 const REST_MIN: Duration = Duration::from_millis(1);
+/// Where much is owed a step is so many times as long as usual.
+const STEP_FACTOR_MAX: usize = 4;
 
 /// Writes one snapshot after another, as they begin.
 pub(crate) async fn write<C: Clock>(shell: SharedShell<C>, begun: Rc<Notify>) {
     loop {
         begun.notified().await;
+        let mut owed = 0;
         loop {
             let Some(pieces) = shell.borrow().snapshot.clone() else { break };
             let room = pieces.clone().reserve_owned().await;
-            let took = shell.borrow_mut().step_snapshot(&pieces, room.ok());
+            let bytes = next_step(&shell.borrow().config, &mut owed);
+            let took = shell.borrow_mut().step_snapshot(&pieces, room.ok(), bytes);
             shell.borrow_mut().reclaim(); // what was kept for it, and is written
             let strain = shell.borrow().snapshot_strain();
             shell.borrow().wakes.snapshot_stepped.notify_one();
@@ -34,12 +41,33 @@ pub(crate) async fn write<C: Clock>(shell: SharedShell<C>, begun: Rc<Notify>) {
                 shell.borrow().wakes.flush.notify_one(); // they may have waited for this step
             }
             let Some(took) = took else { break };
+            if owed > 0 {
+                continue;
+            }
+            let kept = shell.borrow().machine.frozen_bytes();
             match (took * REST).max(REST_MIN).mul_f64(1.0 - strain.min(1.0)) {
                 Duration::ZERO => yield_now().await,
                 rest => sleep(rest).await,
             }
+            let shell = shell.borrow();
+            owed = owed_for(&shell.config, shell.machine.frozen_bytes().saturating_sub(kept));
         }
     }
+}
+
+/// Bytes that are written without a rest, because so many were kept in the last one. To keep a key costs several times what it costs to
+/// write it: under many writes a snapshot that takes a step a turn would end with nearly all of them copied.
+fn owed_for(config: &Config, kept: u64) -> usize {
+    let most = PIECES_MAX * STEP_FACTOR_MAX * config.snapshot_step_bytes;
+    usize::try_from(kept.saturating_mul(config.snapshot_pace)).map_or(most, |owed| owed.min(most))
+}
+
+/// Bytes of the next step, which are taken off what is owed.
+fn next_step(config: &Config, owed: &mut usize) -> usize {
+    let usual = config.snapshot_step_bytes;
+    let bytes = (*owed).clamp(usual, STEP_FACTOR_MAX * usual);
+    *owed = owed.saturating_sub(bytes);
+    bytes
 }
 
 /// Waits until the next entries may change the state: where memory is short, each of them comes behind the next step of the snapshot.
@@ -85,6 +113,7 @@ impl<C: Clock> Shell<C> {
         &mut self,
         pieces: &mpsc::Sender<Piece>,
         room: Option<mpsc::OwnedPermit<Piece>>,
+        bytes: usize,
     ) -> Option<Duration> {
         let current = self.snapshot.as_ref()?;
         if !current.same_channel(pieces) {
@@ -96,7 +125,7 @@ impl<C: Clock> Shell<C> {
             return None;
         };
         let began = self.clock.monotonic();
-        let step = self.machine.step_snapshot(self.config.snapshot_step_bytes)?;
+        let step = self.machine.step_snapshot(bytes)?;
         let (bytes, is_last) = match step {
             Ok(step) => step,
             Err(decay) => {
@@ -123,5 +152,28 @@ impl<C: Clock> Shell<C> {
         self.activity.note_event("snapshot-step", took, now);
         self.figures.snapshot_step_max = self.figures.snapshot_step_max.max(took);
         took
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Few writes leave steps as short as they are without any; many make them longer, and more of them, within a bound.
+    #[test]
+    fn steps_keep_pace_with_writes() {
+        let config = Config::default();
+        let kibibytes = |kept| {
+            let mut owed = owed_for(&config, kept);
+            let mut steps = vec![next_step(&config, &mut owed) >> 10];
+            while owed > 0 {
+                steps.push(next_step(&config, &mut owed) >> 10);
+            }
+            steps
+        };
+        assert_eq!(kibibytes(0), [64]);
+        assert_eq!(kibibytes(16 << 10), [64]);
+        assert_eq!(kibibytes(100 << 10), [256, 144]);
+        assert_eq!(kibibytes(u64::MAX), [256; PIECES_MAX]);
     }
 }

@@ -51,6 +51,7 @@ const FORWARD_BYTES_MAX: usize = PARCEL_BYTES_MAX;
 
 /// Settings of replication.
 #[derive(Debug, Clone)]
+#[allow(clippy::struct_excessive_bools)] // each is a setting of its own
 pub struct ReplicationConfig {
     /// Own id; 1 for a node on its own.
     pub node_id: u64,
@@ -67,10 +68,12 @@ pub struct ReplicationConfig {
     pub adopt_copy: bool,
     /// Bytes of log after which a snapshot is taken.
     pub snapshot_log_bytes: u64,
+    /// Whether it is taken only after as many as the last one has, if those are more and the disk has room for them.
+    pub snapshot_log_grows: bool,
     /// Bytes of entries kept behind a snapshot for slow followers.
     pub tail_bytes: u64,
-    /// Bytes of applied entries that one of several nodes keeps in memory at the most, for others that lack them: who lacks more gets a
-    /// snapshot.
+    /// Bytes of applied entries that one of several nodes keeps in memory at the most, for others that lack them: more are read from
+    /// the disk. A log that grows has a bound of its own.
     pub held_bytes: u64,
     /// Length of a tick.
     pub tick: Duration,
@@ -245,6 +248,7 @@ impl Driver {
             level: self.config.level,
             rejoins: open::known(&self.meta),
             snapshot_log_bytes: self.config.snapshot_log_bytes,
+            snapshot_log_grows: self.config.snapshot_log_grows,
             tail_bytes: self.config.tail_bytes,
             held_bytes: self.config.held_bytes,
             seed: self.config.seed,
@@ -551,7 +555,8 @@ impl<N: Net, C: Clock> Running<N, C> {
             }
             Some(LogDone::NoSpace) => self.space(true),
             Some(LogDone::SpaceReturned) => self.space(false),
-            Some(LogDone::SnapshotSaved { meta, compacted_to }) => {
+            Some(LogDone::SnapshotSaved { meta, compacted_to, free_bytes }) => {
+                self.step(Input::FreeBytes(free_bytes));
                 self.status.set_last_save_ms(self.clock.wall_ms());
                 self.step(Input::SnapshotSaved { meta, compacted_to });
             }

@@ -6,7 +6,7 @@ use raft::{StateRole, Storage as _};
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
 
-use super::Node;
+use super::{Node, NodeConfig};
 use crate::event::Output;
 use crate::milestones;
 use crate::storage::SnapshotMeta;
@@ -14,8 +14,14 @@ use crate::wire::RaftMessage;
 
 /// Ticks before a snapshot is tried again that could not be saved, or made no room.
 const SNAPSHOT_RETRY_TICKS: u64 = 100;
-/// Log kept for members that are connected and behind, in multiples of what makes a snapshot due.
+/// Log kept for members that are connected and behind, in multiples of what makes the first snapshot due.
 const CONNECTED_TAIL_SNAPSHOTS: u64 = 4;
+/// Of a log that grows with the state memory holds so many times what makes the first snapshot due.
+const HELD_SPANS: u64 = 2;
+/// And it grows to so many times that: a start applies it, and has all of its segments open.
+const GROWTH_MAX: u64 = 16;
+/// It takes one of so many parts of what the disk has free beside another snapshot: that grows with it, and takes its time.
+const FREE_PARTS: u64 = 4;
 
 impl Node {
     /// Whether a snapshot of the state as it is now is of use. On a full disk it may be what makes room: after it the log can go.
@@ -30,7 +36,25 @@ impl Node {
     fn snapshot_due_at(&self) -> u64 {
         let own = self.config.node_id;
         let before = self.raw.raft.prs().iter().filter(|(id, _)| **id < own).count() as u64;
-        self.config.snapshot_log_bytes / 8 * (8 + before % 8)
+        self.snapshot_span() / 8 * (8 + before % 8)
+    }
+
+    /// Bytes of log that a snapshot is worth. Where that grows with the state, snapshots take no more of the disk's time than the log
+    /// does (Ongaro's thesis, 5.1.2). It does not grow behind a change of members: a start holds all of that in memory.
+    fn snapshot_span(&self) -> u64 {
+        let (least, last) = (self.config.snapshot_log_bytes, self.snapshot_bytes());
+        if !self.config.snapshot_log_grows || self.raw.store().has_changed_members() {
+            return least;
+        }
+        let room = self.free_bytes.saturating_sub(last) / FREE_PARTS;
+        last.min(room).clamp(least, least.saturating_mul(GROWTH_MAX))
+    }
+
+    /// Bytes of applied entries that stay in memory at the most: a log that grows with the state does so on the disk alone.
+    pub(super) fn held_bytes_max(&self) -> u64 {
+        let NodeConfig { held_bytes, snapshot_log_bytes, snapshot_log_grows, .. } = self.config;
+        let spans = snapshot_log_bytes.saturating_mul(HELD_SPANS);
+        if snapshot_log_grows { held_bytes.min(spans) } else { held_bytes }
     }
 
     /// Whether one of the own state is being written.

@@ -32,6 +32,8 @@ pub struct NodeConfig {
     pub session_time: Duration,
     /// Bytes of log after which a snapshot is taken.
     pub snapshot_log_bytes: u64,
+    /// See `ReplicationConfig::snapshot_log_grows`.
+    pub snapshot_log_grows: bool,
     /// Entries kept behind a snapshot for slow followers, in bytes.
     pub tail_bytes: u64,
     /// See `ReplicationConfig::held_bytes`.

@@ -12,7 +12,7 @@ impl Node {
     /// Whether as much waits to be applied as this node may hold. Only what is committed counts: it is applied whatever comes, and then
     /// there is room again.
     pub(super) fn is_laden(&self) -> bool {
-        let (store, held_max) = (self.raw.store(), self.config.held_bytes);
+        let (store, held_max) = (self.raw.store(), self.held_bytes_max());
         if store.bytes() <= held_max {
             return false;
         }

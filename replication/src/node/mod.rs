@@ -90,6 +90,8 @@ pub struct Node {
     leads_since: Option<u64>,
     tick_wanted: bool,
     no_space: bool,
+    /// What the disk had free when the last snapshot was saved; 0 before the first of this start.
+    free_bytes: u64,
     taking_snapshot: bool,
     /// The newest one can't be read.
     snapshot_wanted: bool,
@@ -185,6 +187,7 @@ impl Node {
             leads_since: None,
             tick_wanted: false,
             no_space: false,
+            free_bytes: 0,
             taking_snapshot: false,
             snapshot_wanted: false,
             snapshot_from: 0,
@@ -332,6 +335,7 @@ impl Node {
             }
             Input::Persisted { number } => self.persisted(now, number),
             Input::NoSpace(none) => self.space(none),
+            Input::FreeBytes(bytes) => self.free_bytes = bytes,
             Input::SessionTime(time) => self.config.session_time = time,
             Input::HandOver { to } => self.hand_over(to),
             Input::SnapshotBegun { index } => self.snapshot_begun(index),
@@ -547,7 +551,7 @@ impl Node {
                 let persisted = log.persisted;
                 self.raw.mut_store().compact(index.min(persisted));
             } else {
-                let (held, done) = (self.config.held_bytes, log.applied.min(log.persisted));
+                let (held, done) = (self.held_bytes_max(), log.applied.min(log.persisted));
                 self.raw.mut_store().hold_at_most(held, done);
             }
         }

@@ -120,6 +120,8 @@ pub enum LogDone {
         meta: SnapshotMeta,
         /// Entries up to here may be forgotten.
         compacted_to: u64,
+        /// What the disk has free now; 0 if it does not say.
+        free_bytes: u64,
     },
     /// The own snapshot could not be saved; the log goes on without it.
     SnapshotFailed {

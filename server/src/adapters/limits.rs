@@ -9,11 +9,13 @@ use crate::config::Config;
 
 /// Open files that the log, peers, snapshots and the runtime may need besides clients.
 const FILES_RESERVED: u64 = 64;
+/// And more where they can be had: a long log that is read for members who are behind has its segments open for each of them.
+const FILES_SPARE: u64 = 512;
 
 /// Raises the limit of open files as far as `maxclients` needs and the system permits; lowers `maxclients` to what it then
 /// leaves. Otherwise idle clients could take the files that the log needs, and stop the node.
 pub fn fit_open_files(config: &mut Config) {
-    let wanted = config.maxclients as u64 + FILES_RESERVED;
+    let wanted = config.maxclients as u64 + FILES_RESERVED + FILES_SPARE;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let Some(mut limit) = current.filter(|current| *current < wanted) else { return };
     let raised = wanted.min(maximum.unwrap_or(wanted));

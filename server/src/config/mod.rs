@@ -128,12 +128,14 @@ pub struct Config {
     pub renamed: Vec<u8>,
     /// Bytes of memory that this process may take; 0 if nobody has bounded it.
     pub memory_limit: u64,
-    /// Bytes of log after which a snapshot is taken.
+    /// Bytes of log after which a snapshot is taken; 0 for as many as the last one has, from 64 MiB to 1 GiB.
     pub snapshot_log_bytes: u64,
     /// See `ReplicationConfig::held_bytes`; 0 for as much as memory allows.
     pub held_log_bytes: u64,
     /// Bytes of a snapshot that are encoded between two turns of the event loop. No flag: the simulator makes it small.
     pub snapshot_step_bytes: usize,
+    /// Bytes of a snapshot that are written for each byte that writes make it keep, if those are more. No flag either.
+    pub snapshot_pace: u64,
     /// Bytes of one log segment.
     pub segment_bytes: u64,
     /// What is logged, and where to.
@@ -203,9 +205,10 @@ impl Default for Config {
             acllog_max_len: 128,
             renamed: Vec::new(),
             memory_limit: 0,
-            snapshot_log_bytes: 64 << 20,
+            snapshot_log_bytes: 0,
             held_log_bytes: 0,
             snapshot_step_bytes: 64 << 10,
+            snapshot_pace: 4,
             segment_bytes: 16 << 20,
             logs: LogSettings::default(),
             pidfile: String::new(),
@@ -243,6 +246,8 @@ const PROCESS_BYTES: u64 = 24 << 20;
 const ROOM_PART_MIN: u64 = 4;
 /// The part that one of several nodes gives to the log, for those that lack its end.
 const HELD_LOG_PART: u64 = 8;
+/// Log after which the first snapshot is taken, unless it is set: as Redis rewrites its own.
+const SNAPSHOT_LOG_BYTES_MIN: u64 = 64 << 20;
 
 /// Silence on an accepted connection after which the system asks whether the other end is still there: Redis's default.
 pub const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
@@ -440,6 +445,9 @@ impl Config {
 
     /// Replication's part.
     pub fn replication(&self, seed: u64) -> ReplicationConfig {
+        let snapshot_log_grows = self.snapshot_log_bytes == 0;
+        let snapshot_log_bytes =
+            if snapshot_log_grows { SNAPSHOT_LOG_BYTES_MIN } else { self.snapshot_log_bytes };
         ReplicationConfig {
             node_id: self.node_id,
             members: self.members.clone(),
@@ -451,9 +459,10 @@ impl Config {
                 scrub_pause: self.scrub_pause,
                 ..LogConfig::default()
             },
-            snapshot_log_bytes: self.snapshot_log_bytes,
+            snapshot_log_bytes,
+            snapshot_log_grows,
             adopt_copy: self.adopt_copy,
-            tail_bytes: self.snapshot_log_bytes / 4,
+            tail_bytes: snapshot_log_bytes / 4,
             held_bytes: self.held_log_bytes(),
             tick: self.tick,
             election_ticks: ELECTION_TICKS,

@@ -401,8 +401,8 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "snapshot-log-bytes",
-        Form::Memory(1, i64::MAX as u64),
-        "bytes of log after which a snapshot is taken",
+        Form::Memory(0, i64::MAX as u64),
+        "bytes of log after which a snapshot is taken; 0 for as many as the last snapshot has, from 64mb to 1gb, while the disk has room. Fewer shorten a start and spare room on the disk; more spare its time",
         Effect::Start(own(
             |c| c.snapshot_log_bytes.to_string(),
             |c, text| put(&mut c.snapshot_log_bytes, text),

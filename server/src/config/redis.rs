@@ -12,7 +12,7 @@ const TEXT: Form = Form::Word("text");
 const SECRET: Form = Form::Secret("text");
 
 const LOG: &str = "every write is in the log before it is answered, and the log is cut short behind each snapshot";
-const SNAPSHOTS: &str = "every write is in the log; a snapshot is taken after each `snapshot-log-bytes` of it, and has a checksum";
+const SNAPSHOTS: &str = "every write is in the log; `snapshot-log-bytes` says when a snapshot is taken, which has a checksum";
 const NO_PRIMARY: &str = "a node follows no Redis: to copy one, import its data (docs/migrating-from-redis.md); to have several nodes, name them with `cluster`";
 const RAFT: &str = "nodes replicate by Raft, and a write is answered when a quorum has it";
 const WRITES_EVERYWHERE: &str = "every node takes reads and writes";

@@ -177,6 +177,7 @@ fn config_of(id: u64, plan: &Plan) -> Config {
         snapshot_log_bytes: head.snapshot_log_bytes,
         held_log_bytes: held_log_bytes(head),
         snapshot_step_bytes: snapshot_step_bytes(head),
+        snapshot_pace: snapshot_pace(head),
         scrub_pause: Duration::from_millis(head.scrub_pause_ms),
         request_timeout: Duration::from_millis(head.request_timeout_ms),
         // Leases trust clocks: who does not, switches them off.
@@ -327,6 +328,11 @@ fn snapshot_step_bytes(head: &Head) -> usize {
 
 /// From this seed on the swarm has little memory every other time. Planted bugs are looked for in the seeds before it.
 const SHORT_FROM_SEED: u64 = 1000;
+
+/// From the same seed on snapshots keep pace with writes. Before it they last for as many commands as can be.
+fn snapshot_pace(head: &Head) -> u64 {
+    if head.seed >= SHORT_FROM_SEED { Config::default().snapshot_pace } else { 0 }
+}
 
 /// As where memory is short: a start reads its log as it applies it, and what others lack is read from the disk. What is made for one
 /// thing may be about just that, so it is the swarm that has it.

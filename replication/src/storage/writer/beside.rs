@@ -77,7 +77,8 @@ impl<D: Disk> Writer<D> {
         if self.store.outlives_rot(head.meta.index) {
             compacted_to = self.compact(head.meta.index, true).await?;
         }
-        self.report(LogDone::SnapshotSaved { meta: head.meta, compacted_to }).await;
+        let free_bytes = self.store.disk.free_bytes().unwrap_or(0);
+        self.report(LogDone::SnapshotSaved { meta: head.meta, compacted_to, free_bytes }).await;
         Ok(())
     }
 
