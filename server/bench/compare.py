@@ -358,7 +358,7 @@ def equal(arguments, top):
 
 
 def flat(arguments, top):
-    """Writes go on for long, in pipelines as well: what snapshots cost is part of them."""
+    """Snapshots of many keys are rare: what they cost shows in the dearest rounds, and not in the median."""
     servers_of = {keys: servers(arguments, top, None) for keys in (KEYS, 100 * KEYS)}
     for keys, both in servers_of.items():
         for server in both.values():
