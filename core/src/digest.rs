@@ -4,9 +4,8 @@
 
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
-
 use crate::record::{Content, ItemRef};
+use crate::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 /// Values up to this length are hashed together with their facts.
 const WHOLE_BYTES_MAX: usize = 1024;

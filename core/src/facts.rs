@@ -3,8 +3,6 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::xxh3_128;
-
 use crate::acl::Users;
 use crate::keyspace::Database;
 use crate::machine::{GatewayState, StateMachine, Statistics};
@@ -14,6 +12,7 @@ use crate::settings::Settings;
 use crate::slot::SlotRef;
 use crate::stamp::{Stamp, UnixMillis};
 use crate::telling::Lookups;
+use crate::xxh3::xxh3_128;
 
 /// Figures of one database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

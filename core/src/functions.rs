@@ -7,12 +7,11 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::xxh3_128;
-
 use crate::error::{ReplyError, Result};
 use crate::script::{ScriptFlags, sha1_hex};
 use crate::scripts::ScriptSha;
 use crate::words::words;
+use crate::xxh3::xxh3_128;
 
 /// Bytes of all libraries together.
 const BYTES_MAX: usize = 64 << 20;

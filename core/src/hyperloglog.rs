@@ -18,7 +18,8 @@ use core::cell::Cell;
 use core::ops::Range;
 
 use libm::{round, sqrt};
-use xxhash_rust::xxh3::xxh3_128;
+
+use crate::xxh3::xxh3_128;
 
 const MAGIC: &[u8; 4] = b"HYLL";
 const HEAD_BYTES: usize = 16;

@@ -57,3 +57,4 @@ mod slots;
 mod undo;
 mod waiters;
 mod work;
+mod xxh3;

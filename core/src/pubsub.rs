@@ -10,11 +10,10 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
-
 use crate::canary::{Canary, is_planted};
 use crate::glob;
 use crate::reply::Reply;
+use crate::xxh3::{xxh3_64, xxh3_128};
 
 /// Bytes that all subscriptions together may take.
 const SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 20;

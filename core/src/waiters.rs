@@ -5,10 +5,9 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::xxh3_128;
-
 use crate::commands::{Awaits, Handler, lookup};
 use crate::record::NEVER;
+use crate::xxh3::xxh3_128;
 
 /// Where a request came from: the position in the batch that ended with parcel `sequence` of a gateway's incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

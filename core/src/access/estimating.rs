@@ -1,10 +1,9 @@
 //! How PFCOUNT comes to what this replica has counted lately.
 
-use xxhash_rust::xxh3::xxh3_128;
-
 use super::View;
 use crate::hash::slot_of;
 use crate::hyperloglog::Damaged;
+use crate::xxh3::xxh3_128;
 
 impl View<'_> {
     /// The estimate of the HyperLogLog at `key`, whose bytes these are.

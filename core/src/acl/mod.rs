@@ -14,14 +14,14 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::xxh3_128;
-
 pub use check::{Asked, Denied};
 pub(crate) use guard::{Attempt, Origin, check_first_state};
 pub use guard::{Changed, Context, Denial};
 pub use names::is_known;
 pub use user::{PasswordHash, RuleError, User, hash_of_password, hex};
 pub use uses::{Uses, uses};
+
+use crate::xxh3::xxh3_128;
 
 /// Everybody who has said no other name.
 pub const DEFAULT: &[u8] = b"default";

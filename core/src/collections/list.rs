@@ -4,10 +4,9 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::xxh3_128_with_seed;
-
 use super::packed::{Entries, Packed, size_of_entry};
 use super::tree::{Iter, IterBack, Tree};
+use crate::xxh3::xxh3_128_with_seed;
 
 /// Bytes of a small list: beyond this a tree changes faster. Nobody sees the difference.
 const SMALL_BYTES_MAX: usize = 1024;

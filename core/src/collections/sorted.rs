@@ -6,11 +6,10 @@
 
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
-
 use super::grave::Grave;
 use super::packed::{length_and_rest, put_length};
 use super::tree::{Iter, Tree};
+use crate::xxh3::{xxh3_64, xxh3_128};
 
 const HASH_BYTES: usize = 4;
 

@@ -4,13 +4,12 @@
 use alloc::format;
 use alloc::string::String;
 
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::args::Args;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, wrong_arity};
 use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
+use crate::xxh3::xxh3_64;
 
 pub(super) const FAMILY: Family = Family {
     group: Group::String,

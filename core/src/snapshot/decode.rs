@@ -6,8 +6,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::value::Reading;
 use super::{MAGIC, SnapshotError, VERSION};
 use crate::access::DATABASES;
@@ -24,6 +22,7 @@ use crate::record::{Item, NEVER, Record, Value, tag};
 use crate::script::sha1_hex;
 use crate::stamp::{Stamp, UnixMillis};
 use crate::waiters::{Source, Waiter};
+use crate::xxh3::xxh3_64;
 
 /// A section's body as it is read.
 struct Body<'a>(&'a [u8]);

@@ -4,8 +4,6 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::frozen::Written;
 use super::{CHUNK_BYTES, Frozen, MAGIC, VERSION};
 use crate::access::DATABASES;
@@ -19,6 +17,7 @@ use crate::mark::{self, Mark};
 use crate::pubsub::Piece;
 use crate::record::{Content, Item, ItemRef, NEVER};
 use crate::scrub::Decay;
+use crate::xxh3::xxh3_64;
 
 /// Slots without a key that cost as much as a byte written.
 const SLOTS_PER_BYTE: usize = 4;

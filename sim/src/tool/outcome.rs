@@ -74,7 +74,7 @@ impl Outcome {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             scenario: report.plan.head.scenario.clone(),
             seed: report.plan.head.seed,
-            plan_hash: hex(xxhash_rust::xxh3::xxh3_128(report.plan.to_text().as_bytes())),
+            plan_hash: hex(twox_hash::XxHash3_128::oneshot(report.plan.to_text().as_bytes())),
             trace_hash: hex(report.hash),
             ladder: report.ladder.iter().copied().map(hex).collect(),
             events: report.events.len() as u64,

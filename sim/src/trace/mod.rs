@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use xxhash_rust::xxh3::xxh3_128;
+use twox_hash::XxHash3_128;
 
 use crate::ports::heap;
 
@@ -34,7 +34,7 @@ impl Trace {
         self.buffer.0.clear();
         self.buffer.0.extend_from_slice(&self.hash.to_le_bytes());
         event.hash(&mut self.buffer);
-        self.hash = xxh3_128(&self.buffer.0);
+        self.hash = XxHash3_128::oneshot(&self.buffer.0);
         self.events.push(event);
         if self.events.len().is_multiple_of(RUNG_EVENTS) {
             self.ladder.push(self.hash);

@@ -18,12 +18,11 @@
 
 use alloc::vec::Vec;
 
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::id::{Id, ordered, put_ordered};
 use crate::collections::packed::Packed;
 use crate::collections::sorted::Sorted;
 use crate::collections::tree::Tree;
+use crate::xxh3::xxh3_64;
 
 const HEAD: u8 = 0;
 const NAMES: u8 = 1;
