@@ -20,6 +20,7 @@ pub(crate) enum Hash {
 
 /// One that is not small.
 #[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)] // little beside a tree, and a second box would be copied for each change
 pub(crate) enum Boxed {
     Large(Sorted),
     Timed(Timed),

@@ -20,9 +20,16 @@ impl<'a> Entries<'a> {
     /// All entries of these bytes, from the one at `rank` on.
     #[inline]
     pub(crate) fn from_rank(bytes: &'a [u8], rank: usize) -> Self {
-        let mut entries = Self(bytes);
-        if rank > 0 {
-            entries.nth(rank - 1);
+        // Short ones by their first bytes alone: each step waits for the one before.
+        let (mut start, mut left) = (0, rank);
+        while left > 0
+            && let Some(length @ ..0x80) = bytes.get(start)
+        {
+            (start, left) = (start + 1 + usize::from(*length), left - 1);
+        }
+        let mut entries = Self(bytes.get(start..).unwrap_or_default());
+        if left > 0 {
+            entries.nth(left - 1);
         }
         entries
     }

@@ -9,6 +9,7 @@
 
 mod editing;
 mod ends;
+mod finger;
 mod forgetting;
 mod iter;
 mod journal;
@@ -19,8 +20,10 @@ mod tests;
 
 use alloc::rc::Rc;
 use alloc::vec::Vec;
+use core::cell::Cell;
 
 use crate::prefetch::{prefetch, prefetch_front};
+use finger::{Finger, Path};
 pub(crate) use iter::{Iter, IterBack};
 pub(crate) use journal::Journal;
 use journal::Loan;
@@ -53,6 +56,8 @@ pub(crate) struct Tree {
     edits: u64,
     /// Who may want it back as it was.
     loan: Option<Loan>,
+    /// Where the last search has ended: a change mostly follows there.
+    finger: Cell<Option<Finger>>,
 }
 
 /// One allocation each: a search waits for memory once on each level.
@@ -74,7 +79,7 @@ pub(super) struct Child {
 /// A clone owes nothing.
 impl Clone for Tree {
     fn clone(&self) -> Self {
-        Self { root: self.root.clone(), loan: None, ..*self }
+        Self { root: self.root.clone(), loan: None, finger: Cell::new(None), ..*self }
     }
 }
 
@@ -264,27 +269,28 @@ impl Tree {
 
     /// In a tree in the order of its entries' bytes: how many entries are below `key`, and the first one that is not.
     pub(crate) fn seek(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
-        let (mut node, mut rank, head) = (&self.root, 0, head_of(key));
-        loop {
+        let (mut node, mut rank, mut path, head) = (&self.root, 0, Path::ROOT, head_of(key));
+        let leaf = loop {
             match node {
-                Node::Leaf(leaf) => {
-                    prefetch_front(leaf.bytes(), LEAF_BYTES_MAX); // each length would wait for the one before
-                    for entry in leaf.iter() {
-                        if !is_below(entry, key, head) {
-                            return (rank, Some(entry));
-                        }
-                        rank += 1;
-                    }
-                    return (rank, self.get(rank));
-                }
+                Node::Leaf(leaf) => break leaf,
                 Node::Inner(children) => {
                     prefetch(&**children);
                     let (at, before) = child_bounding(children, key, head);
-                    rank += before;
-                    node = &children[at].node;
+                    (node, rank, path) = (&children[at].node, rank + before, path.to_child(at));
                 }
             }
-        }
+        };
+        prefetch_front(leaf.bytes(), LEAF_BYTES_MAX); // each length would wait for the one before
+        let mut entries = leaf.iter();
+        let (left, found) = loop {
+            let left = entries.bytes_left();
+            match entries.next() {
+                Some(entry) if is_below(entry, key, head) => rank += 1,
+                found => break (left, found),
+            }
+        };
+        self.put_finger(rank, (path, leaf.size() - left), found.is_some());
+        (rank, found.or_else(|| self.get(rank)))
     }
 
     /// Hands itself over to be freed piece by piece.

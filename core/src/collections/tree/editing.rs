@@ -5,17 +5,7 @@ use alloc::rc::Rc;
 
 use super::super::packed::size_of_entry;
 use super::leaf::Room;
-use super::{Leaf, Loan, Node, SEALED_BYTES_MAX, Tree, Visit, child_of, reshaping};
-
-/// An entry goes, comes, or both.
-struct Edit<'a, 'v> {
-    /// Where, in the whole tree.
-    rank: usize,
-    room: Room,
-    removal: Option<Visit<'v>>,
-    new: Option<&'a [u8]>,
-    loan: Option<&'a Loan>,
-}
+use super::{Leaf, Node, Path, SEALED_BYTES_MAX, Tree, Visit, head_of, reshaping};
 
 impl Tree {
     /// At `rank`, removes an entry if somebody visits it, and puts in a `new` one. False, and nothing has happened, if the tree would need
@@ -30,77 +20,56 @@ impl Tree {
         if self.loan.as_ref().is_some_and(|loan| !loan.takes_inverses()) {
             self.checkpoint();
         }
+        let (path, start) = self.locate(rank, removal.is_some());
+        let (leaf, parent) = self.leaf_at(path);
+        let old = removal.as_ref().and_then(|_| leaf.entry_at(start));
+        let size_of = |entry: Option<&[u8]>| entry.map_or(0, |entry| size_of_entry(entry.len()));
+        let (end, others) = (start + size_of(old), leaf.size() - size_of(old));
+        let size = others + size_of(new);
+        let parent = parent.filter(|_| new.is_none());
+        let size_min = parent.map_or(0, |(children, at)| reshaping::size_min(children, at));
+        let fits = size >= size_min && (others == 0 || size <= size_max.max(leaf.size()));
+        // A long entry is not copied into the journal.
+        if !fits || leaf.size() > SEALED_BYTES_MAX || old.is_some() != removal.is_some() {
+            return false;
+        }
+        if let (Some(visit), Some(old)) = (removal, old) {
+            visit(old);
+        }
+        if let Some(loan) = &self.loan {
+            loan.record(rank, old, new.is_some());
+        }
+        let head = (start == 0).then(|| new.or_else(|| leaf.entry_at(end)).map_or(0, head_of));
+        let more = isize::from(new.is_some()) - isize::from(old.is_some());
         let is_end = rank == 0 || rank + 1 >= self.count;
         // There are two ends: together they have an eighth of the tree as room, at the most.
         let room = Room { bytes: if is_end { self.bytes / 16 } else { 0 }, size_max };
-        let mut edit = Edit { rank, room, removal, new, loan: self.loan.as_ref() };
-        let Some(removed_bytes) = edit.below(&mut self.root, &mut self.count, rank, 0) else {
-            return false;
-        };
-        self.bytes = self.bytes + new.map_or(0, <[u8]>::len) - removed_bytes;
-        self.edits += 1;
+        self.bytes = self.bytes + new.map_or(0, <[u8]>::len) - old.map_or(0, <[u8]>::len);
+        self.note_change();
+        self.count_down(path, more, head).splice(start..end, new, room);
         true
     }
-}
 
-impl Edit<'_, '_> {
-    /// Makes it in a node of `count` entries, which must keep `size_min` bytes if it is a leaf; answers the length of what has gone.
-    fn below(
-        &mut self,
-        node: &mut Node,
-        count: &mut usize,
-        rank: usize,
-        size_min: usize,
-    ) -> Option<usize> {
-        let (gone, come) = (usize::from(self.removal.is_some()), usize::from(self.new.is_some()));
-        let removed_bytes = match node {
-            Node::Leaf(leaf) => {
-                let start = if rank == *count { leaf.size() } else { leaf.start_of(rank) };
-                self.in_leaf(leaf, start, size_min)?
+    /// Goes down to a leaf that is about to have so many entries `more`, and to begin with this `head` if there is one. Nodes on the way
+    /// that somebody else has as well are copied.
+    #[inline]
+    fn count_down(&mut self, mut path: Path, more: isize, head: Option<u64>) -> &mut Leaf {
+        self.count = self.count.wrapping_add_signed(more);
+        let mut node = &mut self.root;
+        loop {
+            let children = match node {
+                Node::Leaf(leaf) => return leaf,
+                Node::Inner(children) => children,
+            };
+            if Rc::strong_count(children) > 1 {
+                Rc::make_mut(children); // a call, which `get_mut` is not
             }
-            Node::Inner(children) => {
-                let before_last = *count - children.last()?.count;
-                // Queues and streams come to the last one, which a search would find last.
-                let (at, before) = if rank + gone > before_last {
-                    (children.len() - 1, before_last)
-                } else {
-                    child_of(children, rank + gone)
-                };
-                let size_min = if come == 0 { reshaping::size_min(children, at) } else { 0 };
-                if Rc::strong_count(children) > 1 {
-                    Rc::make_mut(children); // a call, which `get_mut` is not
-                }
-                let child = &mut Rc::get_mut(children)?[at];
-                let removed_bytes =
-                    self.below(&mut child.node, &mut child.count, rank - before, size_min)?;
-                if rank == before {
-                    child.head = child.node.head();
-                }
-                removed_bytes
+            let child = &mut Rc::get_mut(children).expect("it was just copied")[path.take_step()];
+            child.count = child.count.wrapping_add_signed(more);
+            if let Some(head) = head.filter(|_| path.keeps_left()) {
+                child.head = head;
             }
-        };
-        *count = *count + come - gone;
-        Some(removed_bytes)
-    }
-
-    fn in_leaf(&mut self, leaf: &mut Leaf, start: usize, size_min: usize) -> Option<usize> {
-        let old = if self.removal.is_some() { Some(leaf.entry_at(start)?) } else { None };
-        let size_of = |entry: Option<&[u8]>| entry.map_or(0, |entry| size_of_entry(entry.len()));
-        let (end, others) = (start + size_of(old), leaf.size() - size_of(old));
-        let size = others + size_of(self.new);
-        let fits = size >= size_min && (others == 0 || size <= self.room.size_max.max(leaf.size()));
-        // A long entry is not copied into the journal.
-        if !fits || leaf.size() > SEALED_BYTES_MAX {
-            return None;
+            node = &mut child.node;
         }
-        if let (Some(visit), Some(old)) = (&mut self.removal, old) {
-            visit(old);
-        }
-        if let Some(loan) = self.loan {
-            loan.record(self.rank, old, self.new.is_some());
-        }
-        let removed_bytes = old.map_or(0, <[u8]>::len);
-        leaf.splice(start..end, self.new, self.room);
-        Some(removed_bytes)
     }
 }

@@ -31,7 +31,7 @@ impl Tree {
             self.root = Node::Inner(parts.into());
         }
         self.count += 1;
-        self.edits += 1;
+        self.note_change();
         self.bytes += entry.len();
     }
 
@@ -43,7 +43,7 @@ impl Tree {
             visit(entry);
         });
         self.count -= to - from;
-        self.edits += 1;
+        self.note_change();
         while let Node::Inner(children) = &self.root
             && children.len() < 2
         {

@@ -146,6 +146,37 @@ fn bounds_are_found() {
     }
 }
 
+/// A change at the rank that was sought comes to the same place as one that counts, and so does one behind other changes, which have moved
+/// what the search had found.
+#[test]
+fn no_finger_misleads() {
+    let (mut tree, mut model, mut rng) = (Tree::default(), Model::new(), Rng::seeded(8));
+    for round in 0..30_000 {
+        let sought = tree.seek(&entry(&mut rng)).0; // the entries are in no order: it ends anywhere
+        for _ in 0..=rng.below(3) {
+            let rank = sought.saturating_sub(rng.below(4) as usize / 3).min(model.len());
+            let (new, mut seen) = (entry(&mut rng), Model::new());
+            let mut see = |old: &[u8]| seen.push(old.to_vec());
+            let (gone, comes) = match rng.below(40) {
+                choice @ 0..12 => (if choice == 0 { 6 } else { 1 }.min(model.len() - rank), false),
+                12..18 if rank < model.len() => (1, true),
+                _ => (0, true),
+            };
+            match (gone, comes) {
+                (_, false) => tree.remove_range(rank, rank + gone, &mut see),
+                (0, _) => tree.insert(rank, &new),
+                _ => tree.replace(rank, &new, &mut see),
+            }
+            assert!(model.splice(rank..rank + gone, comes.then_some(new)).eq(seen));
+        }
+        if round % 3000 == 0 {
+            compare(&tree, &model);
+        }
+    }
+    assert!(check(&tree.root, true) >= 3);
+    compare(&tree, &model);
+}
+
 fn leaves(node: &Node) -> usize {
     match node {
         Node::Leaf(_) => 1,
