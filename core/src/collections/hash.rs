@@ -191,6 +191,7 @@ impl Hash {
     }
 
     /// The trees that it is made of: there are none of a small one.
+    #[inline]
     pub(crate) fn trees(&self) -> [Option<&Tree>; 3] {
         match self.form() {
             Form::Small(_) => [None; 3],
@@ -234,19 +235,32 @@ impl Hash {
 
     /// Moves the deadline of a field that is there, or takes it away ([`NEVER`]).
     pub(crate) fn set_deadline(&mut self, field: &[u8], at: u64) {
-        if !matches!(self.form(), Form::Timed(_)) && self.as_ref().get(field).is_none() {
-            return;
+        self.set_deadline_if(field, at, |_| true);
+    }
+
+    /// The same if the one that it has `allows` that. Answers whether it does; none if the field is not there.
+    pub(crate) fn set_deadline_if(
+        &mut self,
+        field: &[u8],
+        at: u64,
+        allows: impl FnOnce(u64) -> bool,
+    ) -> Option<bool> {
+        if let Form::Timed(timed) = self.form_mut() {
+            return timed.set_deadline_if(field, at, allows);
+        }
+        self.as_ref().get(field)?;
+        if !allows(NEVER) {
+            return Some(false);
         }
         let is_small = self.is_small();
         if is_small {
             self.enlarge();
         }
-        if let Form::Large(sorted) = self.form_mut() {
-            *self = Self::of_timed(Timed::of(core::mem::take(sorted), is_small));
-        }
-        if let Form::Timed(timed) = self.form_mut() {
-            timed.set_deadline(field, at);
-        }
+        let Form::Large(sorted) = self.form_mut() else { return None };
+        let mut timed = Timed::of(core::mem::take(sorted), is_small);
+        timed.set_deadline_if(field, at, |_| true);
+        *self = Self::of_timed(timed);
+        Some(true)
     }
 
     /// Sets a field, which has no deadline then; whether it is new.

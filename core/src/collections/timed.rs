@@ -37,7 +37,10 @@ fn deadline_of(end: Option<&[u8]>) -> u64 {
 }
 
 fn due_entry(at: u64, field: &[u8]) -> Vec<u8> {
-    [&at.to_be_bytes(), field].concat()
+    let mut entry = Vec::with_capacity(size_of::<u64>() + field.len());
+    entry.extend_from_slice(&at.to_be_bytes());
+    entry.extend_from_slice(field);
+    entry
 }
 
 impl Timed {
@@ -162,12 +165,23 @@ impl Timed {
         }
     }
 
-    /// Moves the deadline of a field, or takes it away, if the field is there.
-    pub(super) fn set_deadline(&mut self, field: &[u8], at: u64) {
-        self.move_deadline(field, at, |timed, old| timed.lasts(field, old, timed.now));
+    /// Moves the deadline of a field, or takes it away, if the one that it has `allows` that. Answers whether it does; none if the field is
+    /// not there.
+    pub(super) fn set_deadline_if(
+        &mut self,
+        field: &[u8],
+        at: u64,
+        allows: impl FnOnce(u64) -> bool,
+    ) -> Option<bool> {
+        let mut is_allowed = None;
+        self.move_deadline(field, at, |timed, old| {
+            is_allowed = timed.lasts(field, old, timed.now).then(|| allows(old));
+            is_allowed == Some(true)
+        });
+        is_allowed
     }
 
-    /// The same if the one that it has `allows` it; answers that one.
+    /// The same whether it is there or not; answers the one that it had.
     fn move_deadline(
         &mut self,
         field: &[u8],
@@ -177,7 +191,7 @@ impl Timed {
         let mut entry = beginning_with_room(field, size_of::<u64>());
         let (rank, end) = self.ends.place(&entry);
         let old = deadline_of(end);
-        if old == at || !allows(self, old) {
+        if !allows(self, old) || old == at {
             return old;
         }
         entry.extend_from_slice(&at.to_be_bytes());

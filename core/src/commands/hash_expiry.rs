@@ -375,13 +375,15 @@ fn expire(
     }
     let end = End::of(tx, at);
     tx.edit::<Hash, _>(key, end.event(), |hash| {
-        let expire = |field: &&[u8]| match hash.as_ref().deadline(field) {
-            None => NO_FIELD,
-            Some(old) if !condition.allows(old, at) => 0,
-            Some(_) => {
-                end.give(hash, field);
-                if end.is_past { 2 } else { 1 }
-            }
+        let allows = |old| condition.allows(old, at);
+        let expire = |field: &&[u8]| {
+            let answer = if end.is_past {
+                let is_allowed = hash.as_ref().deadline(field).map(allows);
+                is_allowed.map(|is_allowed| if is_allowed && hash.remove(field) { 2 } else { 0 })
+            } else {
+                hash.set_deadline_if(field, at, allows).map(i64::from)
+            };
+            answer.unwrap_or(NO_FIELD)
         };
         let answers: Vec<i64> = fields.iter().map(expire).collect();
         let has_changed = answers.iter().any(|answer| *answer > 0);
