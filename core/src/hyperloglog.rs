@@ -150,6 +150,20 @@ fn run_at(bytes: &[u8], at: usize) -> Option<Run> {
     })
 }
 
+/// The registers of a run of one byte, by that byte; 0 where it has a second one.
+static SHORT_RUNS: [u8; 256] = {
+    let (mut counts, mut byte) = ([0; 256], 0);
+    while byte < counts.len() {
+        counts[byte] = match byte {
+            0x80.. => (byte as u8 & 3) + 1,
+            0x40.. => 0,
+            _ => byte as u8 + 1,
+        };
+        byte += 1;
+    }
+    counts
+};
+
 /// The runs of a sparse one, as PFDEBUG shows them: `z` and `Z` are registers without a value, in one byte and in two.
 pub(crate) fn runs_of(bytes: &[u8]) -> String {
     let (mut runs, mut at) = (Vec::new(), HEAD_BYTES);
@@ -170,17 +184,23 @@ const fn dense_place(index: usize) -> (usize, usize) {
 }
 
 fn dense_register(bytes: &[u8], index: usize) -> u8 {
-    let (at, shift) = dense_place(index);
+    register_at(bytes, dense_place(index))
+}
+
+fn register_at(bytes: &[u8], (at, shift): (usize, usize)) -> u8 {
     let byte = |at| bytes.get(at).copied().map_or(0, u16::from);
     ((byte(at) | byte(at + 1) << 8) >> shift & 63) as u8
 }
 
 /// Raises a register of a dense one; whether it was lower.
 fn raise_dense(bytes: &mut [u8], index: usize, value: u8) -> bool {
-    if dense_register(bytes, index) >= value {
+    raise_at(bytes, dense_place(index), value)
+}
+
+fn raise_at(bytes: &mut [u8], (at, shift): (usize, usize), value: u8) -> bool {
+    if register_at(bytes, (at, shift)) >= value {
         return false;
     }
-    let (at, shift) = dense_place(index);
     let (mask, value) = (63_u16 << shift, u16::from(value) << shift);
     for (at, mask, value) in [(at, mask, value), (at + 1, mask >> 8, value >> 8)] {
         if let Some(byte) = bytes.get_mut(at) {
@@ -249,6 +269,25 @@ pub(crate) fn changed_by(bytes: &[u8], element: &[u8]) -> Option<Range<usize>> {
     (dense_register(bytes, index) < value).then_some(from..bytes.len().min(at + 2))
 }
 
+/// What of a dense one changes if these elements are added: from which byte on, and into what. None if nothing does.
+pub(crate) fn patch_for(bytes: &[u8], elements: &[&[u8]]) -> Option<(usize, Vec<u8>)> {
+    let changed = elements.iter().filter_map(|element| changed_by(bytes, element));
+    let changed =
+        changed.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))?;
+    let (start, mut patch) = (changed.start, bytes[changed].to_vec());
+    for (index, value) in elements.iter().map(|element| register_of(element)) {
+        // One that stays as it is may stand anywhere, and half of it in the patch.
+        if dense_register(bytes, index) < value {
+            let (at, shift) = dense_place(index);
+            raise_at(&mut patch, (at - start, shift), value);
+        }
+    }
+    if start == STALE_AT {
+        patch[0] |= STALE;
+    }
+    Some((start, patch))
+}
+
 /// Raises a register; whether it was lower.
 pub(crate) fn raise(bytes: &mut Vec<u8>, index: usize, value: u8) -> Result<bool, Damaged> {
     let was_lower = if is_dense(bytes) {
@@ -280,12 +319,17 @@ fn raise_sparse(bytes: &mut Vec<u8>, index: usize, value: u8) -> Result<bool, Da
     }
     let (mut at, mut first, mut before) = (HEAD_BYTES, 0, None);
     let run = loop {
+        // Short runs of zeroes and of values take turns as they like: a table tells their lengths, and no branch is guessed wrong.
+        while let Some(count @ 1..) = bytes.get(at).map(|byte| SHORT_RUNS[usize::from(*byte)])
+            && first + usize::from(count) <= index
+        {
+            (before, at, first) = (Some(at), at + 1, first + usize::from(count));
+        }
         let run = run_at(bytes, at).ok_or(Damaged)?;
         if index < first + run.count {
             break run;
         }
-        before = Some(at);
-        (at, first) = (at + run.bytes, first + run.count);
+        (before, at, first) = (Some(at), at + run.bytes, first + run.count);
     };
     if run.value >= value {
         return Ok(false);
@@ -422,6 +466,27 @@ fn murmur64(bytes: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A patch makes of a dense one what adding does, whether its estimate was out of date or not.
+    #[test]
+    fn patches_are_what_adding_does() {
+        let mut bytes = empty();
+        make_dense(&mut bytes).unwrap();
+        for round in 0..30_000_usize {
+            let words = (0..=round % 3).map(|at| ((round + at) * 7 % 50_000).to_le_bytes());
+            let words: Vec<_> = words.collect();
+            let elements: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
+            if round % 5 == 0 {
+                bytes[STALE_AT] &= !STALE;
+            }
+            let (mut patched, patch) = (bytes.clone(), patch_for(&bytes, &elements));
+            let raised = elements.iter().filter(|element| add(&mut bytes, element).unwrap());
+            assert_eq!(raised.count() > 0, patch.is_some());
+            let (start, patch) = patch.unwrap_or_default();
+            patched[start..][..patch.len()].copy_from_slice(&patch);
+            assert!(patched == bytes, "{round}");
+        }
+    }
 
     fn registers(bytes: &[u8]) -> Registers {
         let mut registers = NO_REGISTERS;

@@ -125,15 +125,10 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let old = stored(&tx.view(), key)?;
     if let Some(old) = old.as_deref().filter(|old| sketch::is_dense(old)) {
         // It is long, and an element changes two bytes of it, if any.
-        let changed = elements.iter().filter_map(|element| sketch::changed_by(old, element));
-        let changed =
-            changed.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
-        let Some(changed) = changed else { return Ok(Reply::flag(false)) };
-        let mut bytes = old.to_vec();
-        for element in elements {
-            sketch::add(&mut bytes, element)?;
-        }
-        tx.overwrite(key, changed.start, &bytes[changed])?;
+        let Some((start, patch)) = sketch::patch_for(old, elements) else {
+            return Ok(Reply::flag(false));
+        };
+        tx.overwrite(key, start, &patch)?;
         tx.notify(Class::String, "pfadd", key);
         return Ok(Reply::flag(true));
     }
@@ -148,6 +143,12 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         put(tx, key, &bytes);
     }
     Ok(Reply::flag(is_changed))
+}
+
+fn pfadd_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
+    let old = stored(view, args.maybe()?).ok()?.filter(|old| sketch::is_dense(old))?;
+    let is_known = |element: &&[u8]| sketch::changed_by(&old, element).is_none();
+    args.rest().iter().all(is_known).then(|| Reply::flag(false))
 }
 
 fn pfcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
