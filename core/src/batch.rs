@@ -117,9 +117,6 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) {
         self.tell_touched(handled.is_some().then_some(request.client), sink);
-        if self.keyspace.acl.has_news() && !matches!(request.body, Body::Transaction(_)) {
-            self.tell_of_users(sink);
-        }
         match handled {
             Some(Handled::Outcome(outcome)) => sink.reply(sequence, position, outcome),
             Some(Handled::Waits) => sink.blocked(sequence, position),
