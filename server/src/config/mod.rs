@@ -132,10 +132,12 @@ pub struct Config {
     pub snapshot_log_bytes: u64,
     /// See `ReplicationConfig::held_bytes`; 0 for as much as memory allows.
     pub held_log_bytes: u64,
-    /// Bytes of a snapshot that are encoded between two turns of the event loop. No flag: the simulator makes it small.
+    /// Bytes of a snapshot that are encoded in one step, unless writes make it owe more. No flag: the simulator makes it small.
     pub snapshot_step_bytes: usize,
     /// Bytes of a snapshot that are written for each byte that writes make it keep, if those are more. No flag either.
     pub snapshot_pace: u64,
+    /// The least of `snapshot_log_bytes` where that is 0: as Redis rewrites its own log. No flag either.
+    pub snapshot_log_bytes_min: u64,
     /// Bytes of one log segment.
     pub segment_bytes: u64,
     /// What is logged, and where to.
@@ -209,6 +211,7 @@ impl Default for Config {
             held_log_bytes: 0,
             snapshot_step_bytes: 64 << 10,
             snapshot_pace: 4,
+            snapshot_log_bytes_min: 64 << 20,
             segment_bytes: 16 << 20,
             logs: LogSettings::default(),
             pidfile: String::new(),
@@ -246,8 +249,6 @@ const PROCESS_BYTES: u64 = 24 << 20;
 const ROOM_PART_MIN: u64 = 4;
 /// The part that one of several nodes gives to the log, for those that lack its end.
 const HELD_LOG_PART: u64 = 8;
-/// Log after which the first snapshot is taken, unless it is set: as Redis rewrites its own.
-const SNAPSHOT_LOG_BYTES_MIN: u64 = 64 << 20;
 
 /// Silence on an accepted connection after which the system asks whether the other end is still there: Redis's default.
 pub const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
@@ -447,7 +448,7 @@ impl Config {
     pub fn replication(&self, seed: u64) -> ReplicationConfig {
         let snapshot_log_grows = self.snapshot_log_bytes == 0;
         let snapshot_log_bytes =
-            if snapshot_log_grows { SNAPSHOT_LOG_BYTES_MIN } else { self.snapshot_log_bytes };
+            if snapshot_log_grows { self.snapshot_log_bytes_min } else { self.snapshot_log_bytes };
         ReplicationConfig {
             node_id: self.node_id,
             members: self.members.clone(),

@@ -174,7 +174,8 @@ fn config_of(id: u64, plan: &Plan) -> Config {
         },
         join: id > founders,
         segment_bytes: head.segment_bytes,
-        snapshot_log_bytes: head.snapshot_log_bytes,
+        snapshot_log_bytes: if log_grows(head) { 0 } else { head.snapshot_log_bytes },
+        snapshot_log_bytes_min: head.snapshot_log_bytes / LOG_GROWTH,
         held_log_bytes: held_log_bytes(head),
         snapshot_step_bytes: snapshot_step_bytes(head),
         snapshot_pace: snapshot_pace(head),
@@ -328,6 +329,14 @@ fn snapshot_step_bytes(head: &Head) -> usize {
 
 /// From this seed on the swarm has little memory every other time. Planted bugs are looked for in the seeds before it.
 const SHORT_FROM_SEED: u64 = 1000;
+
+/// A log that grows with the state begins so many times shorter than another one: states are small here.
+const LOG_GROWTH: u64 = 8;
+
+/// From the same seed on a snapshot of the swarm is due after as much log as the last one has, every third time.
+fn log_grows(head: &Head) -> bool {
+    head.seed >= SHORT_FROM_SEED && head.seed.is_multiple_of(3) && head.scenario == SWARM
+}
 
 /// From the same seed on snapshots keep pace with writes. Before it they last for as many commands as can be.
 fn snapshot_pace(head: &Head) -> u64 {
