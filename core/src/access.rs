@@ -5,6 +5,7 @@ mod functions;
 mod prefetching;
 mod scripting;
 mod streams;
+mod strings;
 mod subscribing;
 
 use alloc::borrow::Cow;
@@ -203,7 +204,13 @@ impl<'a> View<'a> {
     }
 
     /// Whether an item is live; a read outside apply notes one that is due by the clock and not yet by the log.
+    #[inline]
     fn is_live(&self, item: &ItemRef<'_>) -> bool {
+        let never_ends = item.record.expires_at == NEVER && item.record.value.as_timed().is_none();
+        never_ends || self.has_not_ended(item)
+    }
+
+    fn has_not_ended(&self, item: &ItemRef<'_>) -> bool {
         let at = item.record.expires_at;
         if is_planted(Canary::ReadEndsByClock) {
             return at > self.clock.0;
@@ -224,11 +231,11 @@ impl<'a> View<'a> {
         overdue.set(overdue.get().max(at));
     }
 
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // as `Keyspace::find_item`
     fn find(&self, key: &[u8]) -> Option<(Place, ItemRef<'a>)> {
         self.work().search(1);
-        let place = self.keyspace.find(self.db, key);
-        let found = place.map(|place| (place, self.keyspace.item(place)));
-        let found = found.filter(|(_, item)| self.is_live(item));
+        let found = self.keyspace.find_item(self.db, key).filter(|(_, item)| self.is_live(item));
         self.keyspace.telling.look_up(found.is_some());
         found
     }
@@ -239,6 +246,10 @@ impl<'a> View<'a> {
 
     /// The value at `key`, which counts as used by that; its facts don't.
     pub(crate) fn value(&self, key: &[u8]) -> Option<ValueRef<'a>> {
+        self.placed_value(key).map(|(_, value)| value)
+    }
+
+    fn placed_value(&self, key: &[u8]) -> Option<(Place, ValueRef<'a>)> {
         let (place, item) = self.find(key)?;
         if self.keyspace.accesses.is_on() {
             self.keyspace.note_read(place, key);
@@ -247,7 +258,7 @@ impl<'a> View<'a> {
         if value.type_name() != TypeName::String {
             self.work().touch(value.flat().len()); // it is found by walking
         }
-        Some(value)
+        Some((place, value))
     }
 
     /// Where a command counts what it walks over, if that does not show in its reply: a script pays for it.
@@ -497,50 +508,6 @@ impl<'a> Txn<'a> {
     }
 
     // ---- keys ----------------------------------------------------------------------------------------------
-
-    /// Creates or overwrites. An overwrite of another type is fine here.
-    pub fn set_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
-        self.notify_new(key);
-        let expires_at = match expiry {
-            Expiry::Keep if is_planted(Canary::KeepClears) => NEVER,
-            Expiry::Keep => self.live(key).map_or(NEVER, |(_, item)| item.record.expires_at),
-            Expiry::Clear => NEVER,
-            Expiry::At(at) if at <= self.now => {
-                self.remove(key);
-                return;
-            }
-            Expiry::At(at) => at.0.min(NEVER - 1),
-        };
-        self.keyspace.set_string(self.db, key, value, (expires_at, false));
-    }
-
-    /// Creates a string that somebody relies on until its deadline: a lock. A time at or before now deletes.
-    pub fn set_lock(&mut self, key: &[u8], value: &[u8], until: UnixMillis) {
-        self.notify_new(key);
-        if until <= self.now {
-            self.remove(key);
-        } else {
-            self.keyspace.set_string(self.db, key, value, (until.0.min(NEVER - 1), true));
-        }
-    }
-
-    /// Appends to the string at `key` (or creates it); answers the new length. WRONGTYPE as for `View::string`.
-    pub fn append(&mut self, key: &[u8], tail: &[u8]) -> Result<usize> {
-        let length = self.view().string(key)?.map_or(0, |value| value.len());
-        self.overwrite(key, length, tail)
-    }
-
-    /// Overwrites bytes from `offset` on, padding with zero bytes; answers the new length. WRONGTYPE as for `View::string`.
-    pub fn overwrite(&mut self, key: &[u8], offset: usize, bytes: &[u8]) -> Result<usize> {
-        self.view().string(key)?;
-        if let Some((place, _)) = self.live(key) {
-            return Ok(self.keyspace.overwrite(place, offset, bytes));
-        }
-        let mut value = alloc::vec![0; offset];
-        value.extend_from_slice(bytes);
-        self.set_string(key, &value, Expiry::Clear);
-        Ok(value.len())
-    }
 
     /// The collection of type `T` at `key`, as [`View::get`].
     pub(crate) fn get<T: Collection>(&self, key: &[u8]) -> Result<Option<T::Ref<'_>>> {

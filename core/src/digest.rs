@@ -14,50 +14,56 @@ const CHUNK_BYTES: usize = 4096;
 
 /// The term of a key's facts, with its value if that is short, or with the sum of its entries' terms. The database is not in it: whole
 /// databases are swapped at no cost; `machine` hashes each database's sum together with its number.
+#[inline(always)]
+#[allow(clippy::inline_always)] // its callers look at the same value for other ends
 pub(crate) fn facts_term(scratch: &mut Vec<u8>, item: ItemRef<'_>) -> u128 {
     let (record, content) = (item.record, item.record.value.content());
-    let length = match content {
-        Content::Bytes(bytes) => bytes.len(),
-        Content::Entries { .. } => content.tree_size().0,
+    let mut of_tree = [0; 24];
+    let (length, tail) = match content {
+        Content::Bytes(bytes) if bytes.len() <= WHOLE_BYTES_MAX => (bytes.len(), bytes),
+        Content::Bytes(bytes) => (bytes.len(), &[][..]),
+        Content::Entries { first, sum, .. } => {
+            of_tree[..8].copy_from_slice(&first.unwrap_or_default().to_le_bytes());
+            of_tree[8..].copy_from_slice(&sum.to_le_bytes());
+            (content.tree_size().0, &of_tree[..])
+        }
     };
     let numbers =
         [item.key.len() as u64, length as u64, record.expires_at, record.changed, record.granted];
-    let mut head = [0; 41];
+    let size = 1 + size_of_val(&numbers) + item.key.len() + tail.len();
+    if scratch.len() < size {
+        scratch.resize(size, 0);
+    }
+    let (head, rest) = scratch[..size].split_at_mut(1 + size_of_val(&numbers));
     head[0] = record.tag();
     for (place, number) in head[1..].as_chunks_mut().0.iter_mut().zip(numbers) {
         *place = number.to_le_bytes();
     }
-    scratch.clear();
-    scratch.extend_from_slice(&head);
-    scratch.extend_from_slice(item.key);
-    match content {
-        Content::Bytes(bytes) if length <= WHOLE_BYTES_MAX => scratch.extend_from_slice(bytes),
-        Content::Bytes(_) => {}
-        Content::Entries { first, sum, .. } => {
-            scratch.extend_from_slice(&first.unwrap_or_default().to_le_bytes());
-            scratch.extend_from_slice(&sum.to_le_bytes());
-        }
-    }
-    xxh3_128(scratch)
+    let (key, rest) = rest.split_at_mut(item.key.len());
+    key.copy_from_slice(item.key);
+    rest.copy_from_slice(tail);
+    xxh3_128(&scratch[..size])
 }
 
 /// The terms of the chunks of a long value that hold the bytes `from..to`; none for a short one.
 #[inline]
 pub(crate) fn chunk_terms(key: &[u8], value: &[u8], from: usize, to: usize) -> u128 {
+    if value.len() <= WHOLE_BYTES_MAX { 0 } else { long_terms(key, value, from, to) }
+}
+
+#[inline(never)]
+fn long_terms(key: &[u8], value: &[u8], from: usize, to: usize) -> u128 {
     let to = to.min(value.len());
-    if value.len() <= WHOLE_BYTES_MAX || from >= to {
+    if from >= to {
         return 0;
     }
     let base = xxh3_64(key);
-    let first = from / CHUNK_BYTES;
-    let last = (to - 1) / CHUNK_BYTES;
-    value.chunks(CHUNK_BYTES).enumerate().skip(first).take(last - first + 1).fold(
-        0,
-        |sum: u128, (index, chunk)| {
-            let seed = base.wrapping_add((index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-            sum.wrapping_add(xxh3_128_with_seed(chunk, seed))
-        },
-    )
+    let term = |index: usize| {
+        let chunk = &value[index * CHUNK_BYTES..value.len().min((index + 1) * CHUNK_BYTES)];
+        let seed = base.wrapping_add((index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        xxh3_128_with_seed(chunk, seed)
+    };
+    (from / CHUNK_BYTES..to.div_ceil(CHUNK_BYTES)).map(term).fold(0, u128::wrapping_add)
 }
 
 /// The terms of those chunks of a long value that begin in `from..to`: read in pieces, a value adds each of its chunks once.

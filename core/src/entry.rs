@@ -742,6 +742,7 @@ pub struct RequestIter<'a> {
 impl<'a> Iterator for RequestIter<'a> {
     type Item = Result<Request<'a>, EntryError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.rest.is_empty() {
             return None;

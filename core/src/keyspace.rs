@@ -280,15 +280,22 @@ impl Keyspace {
         Some(Place { db, slot, position })
     }
 
+    /// The same with what is there.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // an item is large, and few callers need all of it
+    pub(crate) fn find_item(&self, db: usize, key: &[u8]) -> Option<(Place, ItemRef<'_>)> {
+        let (slot, hash) = self.address(key);
+        let (position, item) = self.databases[db].slots.at(slot).find_item(hash, key)?;
+        Some((Place { db, slot, position }, item))
+    }
+
     pub(crate) fn item(&self, place: Place) -> ItemRef<'_> {
         self.databases[place.db].slots.at(place.slot).item(place.position)
     }
 
     /// The item of a key that is live at `now`.
     pub(crate) fn live(&self, db: usize, key: &[u8], now: u64) -> Option<(Place, ItemRef<'_>)> {
-        let place = self.find(db, key)?;
-        let item = self.item(place);
-        item.record.is_live(now).then_some((place, item))
+        self.find_item(db, key).filter(|(_, item)| item.record.is_live(now))
     }
 
     // ---- the frame around each command -----------------------------------------------------------------
@@ -570,7 +577,7 @@ impl Keyspace {
         let (length, end) = (old.len(), offset + bytes.len());
         let new_length = length.max(end);
         let facts = (item.record.changed, item.record.granted);
-        let hash = hash_of(self.hash_key, item.key);
+        let ((_, hash), expires_at) = (self.address(item.key), item.record.expires_at);
         let is_passing = self.is_passing(place.db, facts.1, || item.key);
         let kept = old.get(offset..end.min(length)).filter(|_| !is_passing);
         let kept: Box<[u8]> = kept.unwrap_or_default().into();
@@ -582,7 +589,6 @@ impl Keyspace {
             (offset.min(length).saturating_sub(1), usize::MAX)
         };
         let left = self.leave(place, (from, to));
-        let expires_at = self.item(place).record.expires_at;
         let mut slot = self.slot_mut(place);
         slot.edit_string(place.position, new_length, offset, bytes);
         slot.set_facts(place.position, (expires_at, revision, revision));

@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use crate::collections::Grave;
+use crate::collections::{Grave, Tree};
 use crate::keyspace::Database;
 use crate::machine::StateMachine;
 use crate::record::Value;
@@ -35,11 +35,13 @@ pub(crate) struct Size {
     pub(crate) nodes: usize,
 }
 
+#[inline]
 pub(crate) fn size(value: &Value) -> Size {
-    value.trees().fold(Size::default(), |sum, tree| Size {
-        edits: sum.edits + tree.edits(),
-        nodes: sum.nodes + tree.nodes_max(),
-    })
+    let trees = value.trees();
+    Size {
+        edits: trees.map(|tree| tree.map_or(0, Tree::edits)).iter().sum(),
+        nodes: trees.map(|tree| tree.map_or(0, Tree::nodes_max)).iter().sum(),
+    }
 }
 
 impl Reclaim {

@@ -129,6 +129,7 @@ impl Value {
         }
     }
 
+    #[inline]
     pub(crate) fn tag(&self) -> u8 {
         match self {
             Self::Short { .. } | Self::Exact(_) | Self::Growing(_) => tag::STRING,
@@ -205,8 +206,9 @@ impl Value {
     }
 
     /// The trees that it is made of.
-    pub(crate) fn trees(&self) -> impl Iterator<Item = &Tree> {
-        let trees = match self {
+    #[inline]
+    pub(crate) fn trees(&self) -> [Option<&Tree>; 3] {
+        match self {
             Self::List(List::Large(list)) => [Some(list.elements()), None, None],
             Self::Hash(hash) => hash.trees(),
             Self::Set(set) => match set.as_ref() {
@@ -219,8 +221,7 @@ impl Value {
             }
             Self::Stream(stream) => [Some(stream.entries()), Some(stream.ledger.records()), None],
             _ => [None; 3],
-        };
-        trees.into_iter().flatten()
+        }
     }
 
     /// The same, to be lent and restored.
@@ -301,6 +302,7 @@ impl Value {
     }
 
     /// Deterministic estimate of what it takes in memory outside of its record.
+    #[inline]
     pub(crate) fn used_bytes(&self) -> usize {
         match self.content() {
             Content::Bytes(bytes) => bytes.len(),
@@ -462,6 +464,8 @@ impl<'a> ValueRef<'a> {
         }
     }
 
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // as `Value::content`
     pub(crate) fn content(self) -> Content<'a> {
         match self {
             Self::Inline(inline) => Content::Bytes(inline.bytes()),
@@ -470,6 +474,8 @@ impl<'a> ValueRef<'a> {
     }
 
     /// Its bytes, or none where there are entries.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // as `Value::content`
     pub(crate) fn flat(self) -> &'a [u8] {
         match self.content() {
             Content::Bytes(bytes) => bytes,
@@ -578,6 +584,7 @@ impl Item {
 
 impl ItemRef<'_> {
     /// Deterministic estimate of what it takes in memory.
+    #[inline]
     pub(crate) fn used_bytes(&self) -> u64 {
         KEY_OVERHEAD_BYTES + (self.key.len() + self.record.value.used_bytes()) as u64
     }

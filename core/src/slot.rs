@@ -263,7 +263,8 @@ impl<'a> SlotRef<'a> {
         self.index().find(hash, |own| own == place).is_some()
     }
 
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // as `Parts::read`
     pub(crate) fn item(self, position: usize) -> ItemRef<'a> {
         let parts = self.parts_at(self.index().place(position));
         let nothing = ValueRef::Inline(Inline::NOTHING);
@@ -283,6 +284,20 @@ impl<'a> SlotRef<'a> {
 
     pub(crate) fn find(self, hash: u64, key: &[u8]) -> Option<usize> {
         self.index().find(hash, |place| self.parts_at(place).key == key)
+    }
+
+    /// The same with its item, which is read once: the first one with a part of the hash mostly is it.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // as `Parts::read`
+    pub(crate) fn find_item(self, hash: u64, key: &[u8]) -> Option<(usize, ItemRef<'a>)> {
+        let mut position = self.index().find(hash, |_| true)?;
+        loop {
+            let item = self.item(position);
+            if item.key == key {
+                return Some((position, item));
+            }
+            position = self.find(hash, key)?;
+        }
     }
 
     /// The position of a key with this hash and this deadline.
@@ -518,7 +533,8 @@ impl SlotMut<'_> {
 
     /// An item's value, if it is held beside the heap.
     pub(crate) fn held_mut(&mut self, position: usize) -> Option<&mut Value> {
-        let number = self.parts(position).value.err()?;
+        let slot = self.as_ref();
+        let number = slot.parts_at(slot.index().place(position)).value.err()?;
         self.held.as_mut()?.values.get_mut(number as usize)
     }
 }

@@ -87,7 +87,8 @@ pub(crate) enum Undo {
 
 impl Undo {
     /// Bytes that it keeps for itself, and those of a tree that it may share with the state.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // as `UndoList::push`
     fn bytes(&self) -> (u64, u64) {
         let (kept, shared) = match self {
             Self::Replaced { old, kept, .. } => {

@@ -216,6 +216,7 @@ impl Client {
     /// Whether a command has to wait for the replies before it. Behind HELLO and MONITOR messages look otherwise, or come at all, and
     /// they overtake replies. PING, ECHO and QUIT tell a subscriber that it has all messages, also those of its own last command. Others
     /// wait until it is known what the client is subscribed to: only in RESP2, and not those that subscribers may run in any case.
+    #[inline]
     pub(crate) fn awaits_replies(&self, argv: &[&[u8]]) -> bool {
         let is = |name: &[u8]| argv.first().is_some_and(|own| own.eq_ignore_ascii_case(name));
         let changes_messages = is(b"HELLO") || is(b"MONITOR");

@@ -166,8 +166,8 @@ impl<C: Clock> Shell<C> {
 
     /// Whether there is room for a write.
     pub(crate) fn admit_write(&self, name: &str) -> Result<(), ReplyError> {
-        let makes_room = MAKES_ROOM.contains(&name) && !is_planted(Canary::DeletesNeedRoom);
-        if self.status.disk_full() && !makes_room {
+        let makes_room = || MAKES_ROOM.contains(&name) && !is_planted(Canary::DeletesNeedRoom);
+        if self.status.disk_full() && !makes_room() {
             mark::reached(Mark::RefusedDiskFull);
             return Err(refusal::disk_full());
         }

@@ -49,7 +49,13 @@ impl<C: Clock> Shell<C> {
     }
 
     /// Whether a command has to wait until the pause is over. Strangers' are refused at once: nothing of theirs is kept.
+    #[inline]
     pub(crate) fn holds_back(&self, client: &Client, argv: &[&[u8]]) -> bool {
+        self.pause.is_some() && self.is_paused_for(client, argv)
+    }
+
+    #[cold]
+    fn is_paused_for(&self, client: &Client, argv: &[&[u8]]) -> bool {
         let Some(pause) = self.pause.filter(|_| !self.is_stranger(client)) else { return false };
         let Ok(found) = find(argv) else { return false };
         // Whoever is to end it may have to connect first.

@@ -143,6 +143,7 @@ impl<C: Clock> Shell<C> {
     }
 
     /// The real name of what a client calls so, if it has another one here.
+    #[inline]
     pub(crate) fn real_name(&self, client: &Client, name: &[u8]) -> Option<Vec<u8>> {
         if client.id == entry::NODE_ITSELF {
             return None; // it brings commands that were renamed already

@@ -134,6 +134,7 @@ impl<C: Clock> Shell<C> {
     }
 
     /// Whether a client speaks RESP2 and has subscriptions: then it may run little else.
+    #[inline]
     pub(crate) fn only_listens(&self, client: &Client) -> bool {
         if !client.subscriber.get() {
             return false;

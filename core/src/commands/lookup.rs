@@ -12,8 +12,6 @@ use crate::number::parse_int;
 
 const INDEX_BITS: u32 = 10;
 const INDEX_SIZE: usize = 1 << INDEX_BITS;
-/// Longest name of a command.
-const NAME_BYTES_MAX: usize = 32;
 /// What a script is told, other than clients.
 pub(super) const WRONG_NUMBER_IN_SCRIPT: ReplyError =
     ReplyError::fixed("ERR Wrong number of args calling Redis command from script");
@@ -34,13 +32,22 @@ struct Indexed {
     is_exact: bool,
 }
 
-/// A name as a number, without the bit that tells the case of a letter.
-const fn code_of(mut name: &[u8]) -> u64 {
-    let mut code = 0_u64;
-    while let [byte, rest @ ..] = name {
-        (code, name) = (code.rotate_left(8) ^ *byte as u64, rest);
+/// A name as a number, without the bit that tells the case of a letter. Of a name of up to eight bytes, each is in it.
+#[inline]
+const fn code_of(name: &[u8]) -> u64 {
+    const CASELESS: u64 = !0x2020_2020_2020_2020;
+    if let (Some(front), Some(back)) = (name.first_chunk(), name.last_chunk()) {
+        let (front, back) = (u64::from_le_bytes(*front), u64::from_le_bytes(*back));
+        let more = if name.len() > size_of::<u64>() { back & CASELESS } else { 0 };
+        return front & CASELESS ^ more.rotate_left(1);
     }
-    code & !0x2020_2020_2020_2020
+    let (low, high) = match (name.first_chunk(), name.last_chunk(), name) {
+        (Some(front), Some(back), _) => (u32::from_le_bytes(*front), u32::from_le_bytes(*back)),
+        (.., [first, .., last]) => (u32::from_le_bytes([*first, name[1], *last, 0]), 0),
+        (.., [only]) => (*only as u32, 0),
+        _ => (0, 0),
+    };
+    (low as u64 | (high as u64) << 32) & CASELESS
 }
 
 /// Where the search for a code begins (Fibonacci hashing).
@@ -85,34 +92,35 @@ pub fn group_of(name: &str) -> Option<Group> {
     found(name.as_bytes()).map(|found| found.group)
 }
 
+/// Most names are short, and stand where the search for them begins.
 #[inline]
 fn found(name: &[u8]) -> Option<&'static Indexed> {
-    if name.len() > NAME_BYTES_MAX {
-        return None;
-    }
     let code = code_of(name);
-    let mut place = place_of(code);
-    loop {
-        let found = INDEX.get(place)?.as_ref()?;
-        let own = found.spec.name.as_bytes();
-        if found.code == code
-            && own.len() == name.len()
-            && (found.is_exact || own.eq_ignore_ascii_case(name))
-        {
-            return Some(found);
-        }
-        place = (place + 1) % INDEX_SIZE;
+    let first = INDEX[place_of(code)].as_ref()?;
+    if first.code == code && first.is_exact && first.spec.name.len() == name.len() {
+        return Some(first);
     }
+    search(name, code)
+}
+
+#[inline(never)]
+fn search(name: &[u8], code: u64) -> Option<&'static Indexed> {
+    let places = (place_of(code)..).map_while(|place| INDEX[place % INDEX_SIZE].as_ref());
+    places
+        .filter(|found| found.code == code)
+        .find(|found| found.spec.name.as_bytes().eq_ignore_ascii_case(name))
 }
 
 /// The command of an argv, its arity checked.
 ///
 /// # Errors
 /// Redis's own texts for an unknown command, an unknown subcommand, and a wrong number of arguments.
+#[inline]
 pub fn resolve(argv: &[&[u8]]) -> Result<&'static CommandSpec> {
-    if let Some(found) = named(argv) {
-        return found;
-    }
+    named(argv).unwrap_or_else(|| resolve_subcommand(argv))
+}
+
+fn resolve_subcommand(argv: &[&[u8]]) -> Result<&'static CommandSpec> {
     let Some(name) = argv.first() else { return Err(ReplyError::SYNTAX) };
     let spec = subcommand(name, argv)?;
     check_arity(spec.name, spec.arity, argv.len())?;
@@ -120,6 +128,7 @@ pub fn resolve(argv: &[&[u8]]) -> Result<&'static CommandSpec> {
 }
 
 /// The command that the first word names by itself, its arity checked; none if it names none, or a container.
+#[inline]
 pub fn named(argv: &[&[u8]]) -> Option<Result<&'static CommandSpec>> {
     let Indexed { spec, is_subcommand, .. } = *found(argv.first()?)?;
     if is_subcommand {
@@ -182,6 +191,7 @@ pub fn is_container_of(spec_name: &str, name: &[u8]) -> bool {
 }
 
 /// Checks a number of words.
+#[inline]
 pub fn check_arity(name: &str, arity: Arity, words: usize) -> Result<()> {
     let fits = match arity {
         Arity::Exactly(count) => words == count,
@@ -191,6 +201,7 @@ pub fn check_arity(name: &str, arity: Arity, words: usize) -> Result<()> {
 }
 
 /// `ERR wrong number of arguments for 'get' command`.
+#[cold]
 pub fn wrong_arity(name: &str) -> ReplyError {
     ReplyError::made(format!(
         "ERR wrong number of arguments for '{}' command",
@@ -363,12 +374,14 @@ impl CommandSpec {
     }
 
     /// Whether these words may wait for a key.
+    #[inline]
     pub fn may_wait(&self, argv: &[&[u8]]) -> bool {
         let says_so = matches!(self.keys, Keys::Streams { .. });
         matches!(self.handler, Handler::Block { .. }) && (!says_so || has_block(argv))
     }
 
     /// What serves these words from applied state; none if they have to go through the log.
+    #[inline]
     pub fn reader(&self, argv: &[&[u8]]) -> Option<ReadHandler> {
         match self.handler {
             Handler::Read(read) => Some(read),
@@ -382,6 +395,22 @@ impl CommandSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Each command is found in any case of letters, and by no word that differs from its name in one byte, or is one shorter or longer.
+    #[test]
+    fn names_are_told_apart() {
+        for spec in FAMILIES.iter().flat_map(|family| family.commands) {
+            let name = spec.name.to_ascii_lowercase().into_bytes();
+            let is_found = |word: &[u8]| lookup(word).is_some_and(|it| it.name == spec.name);
+            assert!(is_found(&name) && is_found(spec.name.as_bytes()), "{}", spec.name);
+            assert!(!is_found(&name[1..]) && !is_found(&[&name, &name[name.len() - 1..]].concat()));
+            for (at, byte) in (0..name.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+                let mut word = name.clone();
+                word[at] = byte;
+                assert_eq!(is_found(&word), word.eq_ignore_ascii_case(&name), "{word:?}");
+            }
+        }
+    }
 
     /// SORT's target is found behind the last STORE that is one.
     #[test]

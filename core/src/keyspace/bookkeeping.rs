@@ -20,7 +20,7 @@ struct Share {
 
 impl Share {
     /// With the terms of the bytes `from..to` alone, if its value is long.
-    #[inline]
+    #[inline(never)]
     fn of(scratch: &mut Vec<u8>, item: &ItemRef<'_>, (from, to): (usize, usize)) -> Self {
         let value = item.record.value.flat();
         Self {

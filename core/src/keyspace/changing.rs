@@ -79,7 +79,8 @@ impl Keyspace {
     }
 
     fn change_by(&mut self, place: Place, is_seen: bool, work: &mut dyn FnMut(&mut Value) -> bool) {
-        let RecordRef { value, expires_at, changed, granted, is_lock } = self.item(place).record;
+        let item = self.databases[place.db].slots.at(place.slot).item(place.position);
+        let RecordRef { value, expires_at, changed, granted, is_lock } = item.record;
         let revisions = |revision| if is_seen { (revision, revision) } else { (changed, granted) };
         let (old, kept, before, after);
         if matches!(value.content(), Content::Entries { .. }) && self.may_lend(place) {
@@ -146,7 +147,7 @@ impl Keyspace {
     /// The husk of the change that was just made here is not kept: the journal need not keep anything for it either.
     pub(super) fn forgive_husk(&mut self, place: Place, husk: &Value) {
         self.checkpoint(place);
-        self.journal.forgive(husk.trees().count(), &mut self.reclaim.grave);
+        self.journal.forgive(husk.trees().iter().flatten().count(), &mut self.reclaim.grave);
     }
 
     fn checkpoint(&mut self, place: Place) {

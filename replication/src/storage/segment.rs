@@ -234,8 +234,7 @@ impl<D: Disk> LogStore<D> {
         let numbers = (self.group + 1, self.synced);
         let place = Place { storage_id: self.meta.storage_id, segment: facts.segment };
         encode_group(&mut self.buffer, place, numbers, prologue, entries);
-        let name = segment_name(facts.segment);
-        let doing = || format!("write {}", self.disk.describe(&name));
+        let doing = || format!("write {}", self.disk.describe(&segment_name(place.segment)));
         active.file.write_at(&self.buffer, active.offset).doing(doing)?;
         active.offset += self.buffer.len() as u64;
         self.unsynced.wrote(self.buffer.len() as u64, active.bytes.saturating_sub(active.offset));

@@ -303,11 +303,13 @@ impl Found {
 }
 
 /// The command in one of the two tables, its arity checked; else Redis's own error text.
+#[inline]
 pub(crate) fn find(argv: &[&[u8]]) -> Result<Found, ReplyError> {
     // The core's table is an index and has the commands that come most often: it is asked first. No name is in both.
-    if let Some(found) = commands::named(argv) {
-        return found.map(Found::Core);
-    }
+    commands::named(argv).map_or_else(|| find_other(argv), |found| found.map(Found::Core))
+}
+
+fn find_other(argv: &[&[u8]]) -> Result<Found, ReplyError> {
     match find_local(argv) {
         Some(found) => found.map(Found::Local),
         None => commands::resolve(argv).map(Found::Core),

@@ -153,39 +153,56 @@ impl Decoder {
 
     fn multibulk(&mut self, input: &[u8], mut resume: Resume) -> Decoded {
         while resume.left > 0 {
-            let Some(mark) = input.get(resume.at) else { return self.suspend(resume, 0) };
-            if *mark != b'$' {
-                let text = [b"ERR Protocol error: expected '$', got '", &[*mark][..], b"'"];
-                return Decoded::Error(ReplyError::made(text.concat()));
-            }
-            let Some((length, start)) = number_line(input, resume.at + 1) else {
-                if input.len() - resume.at > LINE_BYTES_MAX {
-                    return error("ERR Protocol error: too big bulk count string");
+            let word = match short_bulk(input, resume.at) {
+                Some(word) if word.len() <= self.limits.bulk_bytes_max && self.fits(word.end) => {
+                    word
                 }
-                return self.suspend(resume, 0);
+                _ => match self.any_bulk(input, resume) {
+                    Ok(word) => word,
+                    Err(otherwise) => return otherwise,
+                },
             };
-            let length = length.and_then(|n| usize::try_from(n).ok());
-            let Some(length) = length.filter(|length| *length <= self.limits.bulk_bytes_max) else {
-                return error("ERR Protocol error: invalid bulk length");
-            };
-            if self.stranger && length > BULK_BYTES_MAX_STRANGER {
-                return error("ERR Protocol error: unauthenticated bulk length");
-            }
-            let end = start + length;
-            if end + self.words.len() * WORD_OVERHEAD_BYTES > self.limits.request_bytes_max {
-                return Decoded::Error(TOO_LARGE);
-            }
-            match input.get(end..end + 2) {
-                Some(b"\r\n") => {}
-                Some(_) => {
-                    return error("ERR Protocol error: a bulk string does not end where it should");
-                }
-                None => return self.suspend(resume, end + 2),
-            }
-            self.words.push(start..end);
-            resume = Resume { at: end + 2, left: resume.left - 1 };
+            resume = Resume { at: word.end + 2, left: resume.left - 1 };
+            self.words.push(word);
         }
         Decoded::Command { consumed: resume.at }
+    }
+
+    /// Whether a request may have a further word that ends here.
+    fn fits(&self, end: usize) -> bool {
+        end + self.words.len() * WORD_OVERHEAD_BYTES <= self.limits.request_bytes_max
+    }
+
+    /// The next word of a multibulk, or else what is to be said of the input.
+    #[inline(never)]
+    fn any_bulk(&mut self, input: &[u8], resume: Resume) -> Result<Range<usize>, Decoded> {
+        let Some(mark) = input.get(resume.at) else { return Err(self.suspend(resume, 0)) };
+        if *mark != b'$' {
+            let text = [b"ERR Protocol error: expected '$', got '", &[*mark][..], b"'"];
+            return Err(Decoded::Error(ReplyError::made(text.concat())));
+        }
+        let Some((length, start)) = number_line(input, resume.at + 1) else {
+            if input.len() - resume.at > LINE_BYTES_MAX {
+                return Err(error("ERR Protocol error: too big bulk count string"));
+            }
+            return Err(self.suspend(resume, 0));
+        };
+        let length = length.and_then(|n| usize::try_from(n).ok());
+        let Some(length) = length.filter(|length| *length <= self.limits.bulk_bytes_max) else {
+            return Err(error("ERR Protocol error: invalid bulk length"));
+        };
+        if self.stranger && length > BULK_BYTES_MAX_STRANGER {
+            return Err(error("ERR Protocol error: unauthenticated bulk length"));
+        }
+        let end = start + length;
+        if !self.fits(end) {
+            return Err(Decoded::Error(TOO_LARGE));
+        }
+        match input.get(end..end + 2) {
+            Some(b"\r\n") => Ok(start..end),
+            Some(_) => Err(error("ERR Protocol error: a bulk string does not end where it should")),
+            None => Err(self.suspend(resume, end + 2)),
+        }
     }
 
     /// Goes on from here when more has come.
@@ -221,23 +238,37 @@ pub(crate) fn likely_keys(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// The same guess for one multibulk, which is taken off the front: its first two words, empty where there are none.
 #[inline]
 pub(crate) fn take_name_and_key<'a>(input: &mut &'a [u8]) -> Option<[&'a [u8]; 2]> {
-    let length = |mark: u8, at: usize| {
-        input.get(at).filter(|own| **own == mark)?;
-        let (number, next) = number_line(input, at + 1)?;
-        Some((usize::try_from(number?).ok()?, next))
-    };
-    let (count, mut at) = length(b'*', 0).filter(|(count, _)| *count <= WORDS_SKIPPED_MAX)?;
+    let (count, mut at) = number_line(input, 1).filter(|_| input.starts_with(b"*"))?;
+    let count = usize::try_from(count?).ok().filter(|count| *count <= WORDS_SKIPPED_MAX)?;
     let mut words: [&[u8]; 2] = [&[]; 2];
     for position in 0..count {
-        let (bytes, start) = length(b'$', at)?;
-        let word = input.get(start..)?.get(..bytes)?;
+        let word = short_bulk(input, at)?;
+        at = word.end + 2;
         if let Some(own) = words.get_mut(position) {
-            *own = word;
+            *own = input.get(word)?;
         }
-        at = start + bytes + 2;
     }
     *input = input.get(at..)?;
     Some(words)
+}
+
+/// Where the bytes of the bulk string stand that begins `at`, if it is whole and has fewer than a thousand: anybody may send so many.
+#[inline(always)]
+#[allow(clippy::inline_always)] // measured: docs/performance.md
+fn short_bulk(input: &[u8], at: usize) -> Option<Range<usize>> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    let (length, start) = match *input.get(at..)?.first_chunk::<6>()? {
+        [b'$', ones @ b'0'..=b'9', b'\r', ..] => (digit(ones), at + 4),
+        [b'$', tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', ..] => {
+            (digit(tens) * 10 + digit(ones), at + 5)
+        }
+        [b'$', hundreds @ b'1'..=b'9', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', _] => {
+            (digit(hundreds) * 100 + digit(tens) * 10 + digit(ones), at + 6)
+        }
+        _ => return None,
+    };
+    let end = start + length;
+    (input.get(end..)?.first_chunk() == Some(b"\r\n")).then_some(start..end)
 }
 
 /// The number in the line from `at` to its CR, if it is one, and where the next line begins: behind one more byte, whatever it is, as in
