@@ -12,7 +12,7 @@ LOAD is `cargo build --release --example load`, PEER the path of a redis-server 
     footprint   resident bytes for each key, item or member of a dozen data sets
     recovery    from the start to the first right DBSIZE, with a million keys: out of the log, and out of a snapshot
     equal       milliseconds at the same load of both, reads and writes that come when they are due (`--example open_loop` beside LOAD)
-    flat        what a GET and a SET cost with ten million keys, against a hundred thousand
+    flat        what a GET and a SET cost with ten million keys, against a hundred thousand; also with the snapshots that SETs cause
     connections ten thousand of them: resident bytes of each that is idle, and what a GET costs
     profile     where the time of both goes with a sync a second: the kernel's part, and the dearest functions (needs perf; only if named)
 
@@ -358,7 +358,7 @@ def equal(arguments, top):
 
 
 def flat(arguments, top):
-    """Snapshots of many keys are rare: what they cost shows in the dearest rounds, and not in the median."""
+    """Snapshots of many keys are rare, and fall into few rounds: so the last figure is a mean from the end of one to the end of another."""
     servers_of = {keys: servers(arguments, top, None) for keys in (KEYS, 100 * KEYS)}
     for keys, both in servers_of.items():
         for server in both.values():
@@ -371,9 +371,28 @@ def flat(arguments, top):
 
             found = in_turns(arguments, {"steadfast": 100 * KEYS, "peer": KEYS}, measure)
             print(f"{which:9} {name} 50x{pipeline:<2} CPU us with {100 * KEYS} keys to those with {KEYS}: {told(found, 'cpu')}", flush=True)
+    means = {keys: cycle_mean(arguments, both["steadfast"], keys) for keys, both in servers_of.items()}
+    print("steadfast SET 50x16 the same with their snapshots: {:.2f} to {:.2f}, {:.2f}".format(means[100 * KEYS], means[KEYS], means[100 * KEYS] / means[KEYS]))
     for both in servers_of.values():
         for server in both.values():
             server.end()
+
+
+def cycle_mean(arguments, server, keys):
+    """Microseconds of CPU for a SET in pipelines over whole cycles of snapshots, of ten million SETs at least."""
+    client, units = Client(server.port), 100_000
+
+    def until_saved():
+        saved, costs = client.info("snapshot_index"), []
+        while client.info("snapshot_index") == saved:
+            costs.append(load(arguments, server, COMMANDS["SET"], units, "--pipeline", 16, "--bytes", 32, keys=keys)["cpu"])
+        return costs
+
+    until_saved()
+    costs = []
+    while len(costs) * units < 10_000_000:
+        costs += until_saved()
+    return statistics.mean(costs)
 
 
 def connections(arguments, top):
