@@ -749,9 +749,9 @@ impl<'a> Txn<'a> {
                 }
                 Ok(reply.into_owned())
             }
-            Handler::Write(write) | Handler::Either { write, .. } => {
-                self.unheard(|txn| write(txn, Args::new(argv)))
-            }
+            Handler::Write(write)
+            | Handler::Either { write, .. }
+            | Handler::Unless { write, .. } => self.unheard(|txn| write(txn, Args::new(argv))),
             // In a script or a transaction it can't wait.
             Handler::Block { run, nothing, .. } => Ok(match self.block(run, argv)? {
                 Blocking::Done(reply) => {

@@ -250,6 +250,8 @@ pub enum Canary {
     KeepClears,
     /// A field that is set anew keeps its deadline.
     FieldKeepsEnd,
+    /// Any node answers a write that would change nothing in the state that it has applied.
+    NoOpWithoutIndex,
     /// A deadline can be moved to sooner, not to later.
     DeadlineOnlySooner,
     /// EXEC does not look at the watched keys.

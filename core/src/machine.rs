@@ -632,13 +632,13 @@ impl StateMachine {
         }
     }
 
-    fn view(&self, db: usize, clock: UnixMillis, seed: u64) -> View<'_> {
+    pub(crate) fn view(&self, db: usize, clock: UnixMillis, seed: u64) -> View<'_> {
         self.keyspace.overdue.set(0);
         self.keyspace.accesses.tell_time(clock.0);
         View::new(&self.keyspace, db.min(DATABASES - 1), self.stamp.time, clock, seed)
     }
 
-    fn overdue(&self) -> Option<UnixMillis> {
+    pub(crate) fn overdue(&self) -> Option<UnixMillis> {
         Some(self.keyspace.overdue.get()).filter(|at| *at > 0).map(UnixMillis)
     }
 

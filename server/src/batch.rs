@@ -114,6 +114,11 @@ impl<O> Batches<O> {
         self.has_waiting() || self.numbered.iter().any(owed)
     }
 
+    /// Whether nothing is on its way into the state, also nothing that was given up.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.numbered.is_empty()
+    }
+
     /// The last number that was given; 0 before the first.
     pub(crate) fn last_sequence(&self) -> u64 {
         self.next_sequence - 1
@@ -329,8 +334,10 @@ mod tests {
         assert_eq!(batches.settle(1, 0), None);
         assert_eq!(batches.settle(1, 1), Some(11));
         assert_eq!(batches.parcels_inflight(), 1, "it stays until the state machine has passed it");
+        batches.refuse_waiting(at(9), drop);
+        assert!(!batches.is_empty());
         batches.passed(1, |owner| panic!("{owner} was answered before"));
-        assert_eq!(batches.parcels_inflight(), 0);
+        assert!(batches.is_empty() && batches.parcels_inflight() == 0);
     }
 
     /// A shorter time-out holds for those who wait already, so that none of the newer ones waits for an older one's deadline.

@@ -581,6 +581,25 @@ mod tests {
         }
     }
 
+    /// A write that would change nothing is answered at once, but not beside another one of any connection, nor where the log has an entry
+    /// that is not applied: either may make the key that it is to delete.
+    #[test]
+    fn no_ops_overtake_nothing() {
+        for is_in_log in [false, true] {
+            let shell = shell();
+            shell.borrow().status.set_sole_voter(true);
+            let (mut one, mut other) = (connect(&shell), connect(&shell));
+            assert_eq!(say(&mut other, b"DEL key\r\n"), ":0\r\n");
+            if is_in_log {
+                shell.borrow().status.set_last_index(1);
+            } else {
+                say(&mut one, b"SET key value\r\n");
+            }
+            drop(one);
+            assert_eq!(say(&mut other, b"DEL key\r\n"), "");
+        }
+    }
+
     /// Messages come as HELLO says behind its reply, and not before.
     #[test]
     fn hello_waits_for_the_replies_before_it() {

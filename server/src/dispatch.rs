@@ -1,12 +1,12 @@
 //! The gate: what one command needs, decided in one place and in this order: lookup, arity, auth, loading, MULTI, room, route.
-//! Reads run at once where applied state may answer, else they take a place in the line; writes go into the open batch;
-//! node-local commands are answered here.
+//! Reads run at once where applied state may answer, else they take a place in the line; writes go into the open batch,
+//! unless they would change nothing; node-local commands are answered here.
 
 use std::rc::Rc;
 
 use steadfast_core::acl::Context;
 use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::commands::{self, CommandSpec, Keys, ReadHandler};
+use steadfast_core::commands::{self, CommandSpec, Handler, Keys, NoOpHandler, ReadHandler};
 use steadfast_core::entry;
 use steadfast_core::error::ReplyError;
 use steadfast_core::machine::ReadOutcome;
@@ -24,7 +24,7 @@ use crate::replies::EXEC;
 use crate::resp::Protocol;
 use crate::session::{Consistency, QueuedCall};
 use crate::shell::Shell;
-use crate::surroundings::contain_read;
+use crate::surroundings::{contain_no_op, contain_read};
 
 /// Commands that make room and are therefore taken even when the disk is full.
 const MAKES_ROOM: [&str; 4] = ["DEL", "UNLINK", "FLUSHDB", "FLUSHALL"];
@@ -202,6 +202,11 @@ impl<C: Clock> Shell<C> {
             }
             Some(read) if !self.logs_reads(facts) => self.read(client, facts, read, argv),
             _ => {
+                if let Handler::Unless { no_op, .. } = spec.handler
+                    && self.answer_no_op(client, facts, no_op, argv)
+                {
+                    return;
+                }
                 let may_wait = spec.may_wait(argv);
                 if may_wait
                     && !spec.is_write()
@@ -229,6 +234,36 @@ impl<C: Clock> Shell<C> {
                 }
             }
         }
+    }
+
+    /// Answers a write that would change nothing, where a linearizable read could run at once; whether it has. It overtakes nothing
+    /// that it would stand behind in the log: who has given up on a `SET` cleans up by a `DEL`, on any connection and any node.
+    fn answer_no_op(
+        &mut self,
+        client: &Client,
+        facts: &Facts,
+        no_op: NoOpHandler,
+        argv: &[&[u8]],
+    ) -> bool {
+        let mut line = client.line.borrow_mut();
+        if !(line.is_empty() && self.batches.is_empty() && self.config.answers_no_ops) {
+            return false;
+        }
+        let index = self.index_at_once(Consistency::Linearizable);
+        let index = index.map(|index| index.max(self.status.last_index()));
+        let index = if is_planted(Canary::NoOpWithoutIndex) { Some(0) } else { index };
+        if index.is_none() || index > self.readable() {
+            return false;
+        }
+        self.catch_up();
+        let clock = self.log_time_at(self.activity.began);
+        self.machine.look_away(facts.no_touch);
+        let reply = contain_no_op(|| self.machine.answer_no_op(no_op, facts.db, argv, clock));
+        self.machine.look_away(false);
+        let Some(reply) = reply else { return false };
+        line.answer(facts.protocol, &reply);
+        client.wrote_at.set(self.machine.applied_index()); // WAIT is for what it has found, as in Redis
+        true
     }
 
     /// Whether reads go through the log, which tells of keys that are not there. They do not where it takes nothing.

@@ -43,6 +43,14 @@ pub(crate) fn contain_read<'m>(read: impl FnOnce() -> ReadOutcome<'m>) -> ReadOu
     })
 }
 
+/// The same of a look whether a write would change nothing: one that panics leaves the write to the log.
+#[inline]
+pub(crate) fn contain_no_op(
+    look: impl FnOnce() -> Option<Reply<'static>>,
+) -> Option<Reply<'static>> {
+    catch_unwind(AssertUnwindSafe(look)).ok().flatten()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::model::fields;
 use crate::value::{Argv, Value, code, readable_argv};
 
 /// One request.
@@ -175,6 +176,28 @@ pub struct Operation {
 }
 
 impl Operation {
+    /// The read that says the same, with its reply, if this is a write that has answered that it changed nothing: it needs no log either.
+    pub fn as_no_op(&self) -> Option<(Argv, Value)> {
+        let Request::Command(argv) = &self.request else { return None };
+        let has = |word: &[u8]| argv.iter().skip(3).any(|own| own == word);
+        let (keys, existing) = match (self.request.name(), self.outcome.reply()?) {
+            (b"SET", Value::Nil) if has(b"NX") && !has(b"GET") => (argv.get(1..2)?, 1),
+            (b"SETNX", Value::Int(0)) => (argv.get(1..2)?, 1),
+            (b"DEL" | b"UNLINK", Value::Int(0)) => (argv.get(1..)?, 0),
+            (b"LPOP" | b"RPOP", Value::Nil) => (argv.get(1..2)?, 0),
+            _ => return None,
+        };
+        // To the model a hash is its fields.
+        let is_hash = matches!(keys, [key] if key.starts_with(fields::PREFIX));
+        let name: &[u8] = if is_hash { b"HLEN" } else { b"EXISTS" };
+        Some(([&[name.to_vec()], keys].concat(), Value::Int(existing)))
+    }
+
+    /// Whether it may have been served without the log.
+    pub fn is_like_read(&self) -> bool {
+        self.request.is_read() || self.as_no_op().is_some()
+    }
+
     /// For messages.
     pub fn readable(&self) -> String {
         format!(

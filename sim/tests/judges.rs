@@ -428,6 +428,42 @@ fn a_wrong_history_of_reads_is_found() {
     assert_eq!(with(&[early, late]), Some("stale-read"), "time runs backwards");
 }
 
+/// A write that has answered that it changed nothing may be missing in the log, but then it is held to what a read is.
+#[test]
+fn a_no_op_without_the_log_is_judged_as_a_read() {
+    let (log, first, second) = two_sets();
+    let with = |words: &[&[u8]], reply: Value, at: u64| {
+        let request = Request::Command(words.iter().map(|word| word.to_vec()).collect());
+        let no_op = operation(request, Outcome::Reply(reply), at, at);
+        let no_op = Operation { connection: ConnectionId { client: 8, ..CONNECTION }, ..no_op };
+        let mut all = [first.clone(), second.clone(), no_op];
+        all.sort_by_key(|operation| operation.invoked);
+        verdict(&all, &log)
+    };
+    assert_eq!(with(&[b"SET", b"k", b"3", b"NX"], Value::Nil, 4), None);
+    assert_eq!(with(&[b"SET", b"k", b"3", b"NX"], Value::Nil, 1), Some("replies"), "it was free");
+    assert_eq!(with(&[b"SET", b"other", b"3", b"NX"], Value::ok(), 4), Some("durability"));
+    assert_eq!(with(&[b"DEL", b"k"], Value::Int(0), 1), None);
+    assert!(matches!(with(&[b"DEL", b"k"], Value::Int(0), 4), Some("stale-read" | "replies")));
+    assert_eq!(with(&[b"DEL", b"k"], Value::Int(1), 4), Some("durability"));
+}
+
+/// Of two no-ops that are alike either may be the one in the log: a read between them tells which.
+#[test]
+fn either_of_two_no_ops_stands_in_the_log() {
+    let (mut log, first, second) = two_sets();
+    let delete = || Request::command([b"DEL", b"other"]);
+    log.request(7, &delete());
+    log.request(8, &set(b"3"));
+    let no_op = || operation(delete(), Outcome::Reply(Value::Int(0)), 3, 5);
+    let connection = ConnectionId { client: 8, ..CONNECTION };
+    let third = Operation { connection, ..operation(set(b"3"), ok(), 4, 5) };
+    for seen in [b"2", b"3"] {
+        let all = [first.clone(), second.clone(), no_op(), get(seen, 3, 5), no_op(), third.clone()];
+        assert_eq!(verdict(&all, &log), None);
+    }
+}
+
 /// A read that may be stale misses what others were acknowledged, and never what its own connection has seen.
 #[test]
 fn a_stale_read_goes_back_on_no_connection() {

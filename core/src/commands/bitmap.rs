@@ -104,7 +104,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::Exactly(4),
             keys: Keys::at(1),
             flags: Flags::DENY_OOM,
-            handler: Handler::Write(setbit),
+            handler: Handler::Unless { no_op: setbit_no_op, write: setbit },
             docs: Docs {
                 summary: "Sets or clears the bit at offset of the string value. Creates the key if it doesn't exist.",
                 syntax: "key offset value",
@@ -354,13 +354,25 @@ fn getbit<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     Ok(Reply::flag(bits::is_set(&value, offset)))
 }
 
-fn setbit(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (key, offset, bit) = (args.bytes()?, offset_of(args.bytes()?, 0)?, args.bytes()?);
-    let bit = match bit {
-        b"0" => false,
-        b"1" => true,
-        _ => return Err(ReplyError::fixed("ERR bit is not an integer or out of range")),
-    };
+/// The key, the offset and the bit of a SETBIT.
+fn bit_to_set(mut args: Args<'_>) -> Result<(&[u8], u64, bool)> {
+    let (key, offset) = (args.bytes()?, offset_of(args.bytes()?, 0)?);
+    match args.bytes()? {
+        b"0" => Ok((key, offset, false)),
+        b"1" => Ok((key, offset, true)),
+        _ => Err(ReplyError::fixed("ERR bit is not an integer or out of range")),
+    }
+}
+
+fn setbit_no_op(view: &View<'_>, args: Args<'_>) -> Option<Reply<'static>> {
+    let (key, offset, bit) = bit_to_set(args).ok()?;
+    let value = view.string(key).ok()??;
+    (offset / 8 < value.len() as u64 && bits::is_set(&value, offset) == bit)
+        .then(|| Reply::flag(bit))
+}
+
+fn setbit(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
+    let (key, offset, bit) = bit_to_set(args)?;
     let value = tx.view().string(key)?.unwrap_or_default();
     let (at, was) = ((offset / 8) as usize, bits::is_set(&value, offset));
     if was == bit && at < value.len() {

@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use super::expiry::{ExpiryOption, deadline_or_past};
+use super::no_op::nothing_to_delete;
 use super::scan::{self, ScanOptions, Scanned};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{DATABASES, KeyFacts, Txn, TypeName, View};
@@ -33,7 +34,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(2),
             keys: Keys::Range { first: 1, last: -1, step: 1 },
             flags: Flags::NONE,
-            handler: Handler::Write(del),
+            handler: Handler::Unless { no_op: nothing_to_delete, write: del },
             docs: Docs {
                 summary: "Deletes one or more keys.",
                 syntax: "key [key ...]",
@@ -280,7 +281,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(2),
             keys: Keys::Range { first: 1, last: -1, step: 1 },
             flags: Flags::FAST,
-            handler: Handler::Write(del),
+            handler: Handler::Unless { no_op: nothing_to_delete, write: del },
             docs: Docs {
                 summary: "Deletes one or more keys.",
                 syntax: "key [key ...]",

@@ -23,7 +23,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(2),
             keys: Keys::at(1),
             flags: Flags::FAST.and(Flags::DENY_OOM),
-            handler: Handler::Write(pfadd),
+            handler: Handler::Unless { no_op: pfadd_no_op, write: pfadd },
             docs: Docs {
                 summary: "Adds elements to a HyperLogLog key. Creates the key if it doesn't exist.",
                 syntax: "key [element [element ...]]",

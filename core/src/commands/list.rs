@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::args::Args;
+use super::no_op::{nothing_to_move, nothing_to_pop};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, wrong_arity};
 use crate::access::{Txn, View};
 use crate::collections::{End, List};
@@ -89,7 +90,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(2),
             keys: Keys::at(1),
             flags: Flags::FAST,
-            handler: Handler::Write(lpop),
+            handler: Handler::Unless { no_op: nothing_to_pop, write: lpop },
             docs: Docs {
                 summary: "Returns the first elements in a list after removing it. Deletes the list if the last element was popped.",
                 syntax: "key [count]",
@@ -193,7 +194,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(2),
             keys: Keys::at(1),
             flags: Flags::FAST,
-            handler: Handler::Write(rpop),
+            handler: Handler::Unless { no_op: nothing_to_pop, write: rpop },
             docs: Docs {
                 summary: "Returns and removes the last elements of a list. Deletes the list if the last element was popped.",
                 syntax: "key [count]",
@@ -206,7 +207,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::Exactly(3),
             keys: Keys::Range { first: 1, last: 2, step: 1 },
             flags: Flags::DENY_OOM,
-            handler: Handler::Write(rpoplpush),
+            handler: Handler::Unless { no_op: nothing_to_move, write: rpoplpush },
             docs: Docs {
                 summary: "Returns the last element of a list after removing and pushing it to another list. \
                      Deletes the list if the last element was popped.",

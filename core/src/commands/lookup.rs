@@ -387,7 +387,7 @@ impl CommandSpec {
             Handler::Read(read) => Some(read),
             Handler::Block { read, .. } => read.filter(|_| !has_block(argv)),
             Handler::Either { changes, read, .. } => Some(read).filter(|_| !changes(argv)),
-            Handler::Write(_) => None,
+            Handler::Write(_) | Handler::Unless { .. } => None,
         }
     }
 }

@@ -30,6 +30,7 @@ mod list_blocking;
 mod list_moving;
 mod lookup;
 mod memory;
+mod no_op;
 mod object;
 mod pubsub;
 mod random;
@@ -240,6 +241,13 @@ pub enum Handler {
         /// What serves it otherwise, from applied state.
         read: ReadHandler,
     },
+    /// Goes through the log, unless applied state shows that it would change nothing (`no_op.rs`).
+    Unless {
+        /// Looks whether that is so.
+        no_op: NoOpHandler,
+        /// What runs it in the log.
+        write: WriteHandler,
+    },
     /// Goes through the log, and waits there for what it does not find.
     Block {
         /// Looks for it, and takes it.
@@ -257,6 +265,9 @@ pub enum Handler {
 
 /// What runs a command that changes something.
 pub type WriteHandler = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
+
+/// What a write would answer in this state if it changed nothing, and told of nothing. None if it might, or would be refused.
+pub type NoOpHandler = fn(&View<'_>, Args<'_>) -> Option<Reply<'static>>;
 
 /// What runs a command that may block.
 pub type BlockHandler = fn(&mut Txn<'_>, Args<'_>) -> Result<Blocking>;

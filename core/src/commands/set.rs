@@ -4,6 +4,7 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::args::Args;
+use super::no_op::nothing_to_pop;
 use super::scan::{self, ScanOptions, Scanned};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, random};
 use crate::access::{Txn, View};
@@ -24,7 +25,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(3),
             keys: Keys::at(1),
             flags: Flags::FAST.and(Flags::DENY_OOM),
-            handler: Handler::Write(sadd),
+            handler: Handler::Unless { no_op: sadd_no_op, write: sadd },
             docs: Docs {
                 summary: "Adds one or more members to a set. Creates the key if it doesn't exist.",
                 syntax: "key member [member ...]",
@@ -180,7 +181,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(2),
             keys: Keys::at(1),
             flags: Flags::FAST,
-            handler: Handler::Write(spop),
+            handler: Handler::Unless { no_op: nothing_to_pop, write: spop },
             docs: Docs {
                 summary: "Returns one or more random members from a set after removing them. \
                     Deletes the set if the last member was popped.",
@@ -279,6 +280,11 @@ fn sadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         (added, added > 0)
     })?;
     Ok(Reply::Int(added as i64))
+}
+
+fn sadd_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
+    let set = view.get::<Set>(args.maybe()?).ok()??;
+    args.rest().iter().all(|member| set.contains(member)).then_some(Reply::Int(0))
 }
 
 fn scard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {

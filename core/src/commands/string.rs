@@ -14,6 +14,7 @@ use crate::lcs::{Table, table_bytes};
 use crate::number::{int_bytes, parse_int};
 use crate::record::STRING_BYTES_MAX;
 use crate::reply::Reply;
+use crate::stamp::UnixMillis;
 
 pub(super) const FAMILY: Family = Family {
     group: Group::String,
@@ -244,7 +245,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(3),
             keys: Keys::at(1),
             flags: Flags::DENY_OOM,
-            handler: Handler::Write(set),
+            handler: Handler::Unless { no_op: set_no_op, write: set },
             docs: Docs {
                 summary: "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.",
                 syntax: "key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
@@ -270,7 +271,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::Exactly(3),
             keys: Keys::at(1),
             flags: Flags::FAST.and(Flags::DENY_OOM),
-            handler: Handler::Write(setnx),
+            handler: Handler::Unless { no_op: setnx_no_op, write: setnx },
             docs: Docs {
                 summary: "Sets the string value of a key only when the key doesn't exist.",
                 syntax: "key value",
@@ -531,27 +532,50 @@ fn psetex(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     set_with_ttl(tx, args, ExpiryOption::Px, "psetex")
 }
 
+/// What SET is told behind its value.
+struct SetOptions<'a> {
+    nx: bool,
+    xx: bool,
+    get: bool,
+    condition: Option<Condition<'a>>,
+    expiry: Expiry,
+}
+
+impl<'a> SetOptions<'a> {
+    #[inline]
+    fn parse(mut args: Args<'a>, now: UnixMillis) -> Result<Self> {
+        let (mut nx, mut xx, mut get, mut lifetime) = (false, false, false, Lifetime::Unsaid);
+        let mut condition = None;
+        while args.has_more() {
+            if !xx && condition.is_none() && args.eat("NX") {
+                nx = true;
+            } else if !nx && condition.is_none() && args.eat("XX") {
+                xx = true;
+            } else if args.eat("GET") {
+                get = true;
+            } else if let Some(found) = Condition::eat(&mut args)? {
+                if nx || xx || condition.is_some() {
+                    return Err(ReplyError::SYNTAX);
+                }
+                condition = Some(found);
+            } else {
+                lifetime.eat(&mut args, "KEEPTTL")?;
+            }
+        }
+        let expiry = lifetime.expiry(now, "set", Expiry::Keep, Expiry::Clear)?;
+        Ok(Self { nx, xx, get, condition, expiry })
+    }
+}
+
+fn set_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
+    let [key, _] = args.take(2).filter(|_| args.has_more())? else { return None };
+    let SetOptions { nx, get, .. } = SetOptions::parse(args, view.clock()).ok()?;
+    (nx && !get && view.facts(key).is_some()).then_some(Reply::Nil)
+}
+
 fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, value) = (args.bytes()?, args.bytes()?);
-    let (mut nx, mut xx, mut get, mut lifetime) = (false, false, false, Lifetime::Unsaid);
-    let mut condition = None;
-    while args.has_more() {
-        if !xx && condition.is_none() && args.eat("NX") {
-            nx = true;
-        } else if !nx && condition.is_none() && args.eat("XX") {
-            xx = true;
-        } else if args.eat("GET") {
-            get = true;
-        } else if let Some(found) = Condition::eat(&mut args)? {
-            if nx || xx || condition.is_some() {
-                return Err(ReplyError::SYNTAX);
-            }
-            condition = Some(found);
-        } else {
-            lifetime.eat(&mut args, "KEEPTTL")?;
-        }
-    }
-    let expiry = lifetime.expiry(tx.now(), "set", Expiry::Keep, Expiry::Clear)?;
+    let SetOptions { nx, xx, get, condition, expiry } = SetOptions::parse(args, tx.now())?;
     let old = if get { Some(old_value(tx, key)?) } else { None };
     if nx || xx {
         if tx.view().facts(key).is_some() == nx {
@@ -579,6 +603,10 @@ fn setnx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         set_value(tx, key, value, Expiry::Clear);
     }
     Ok(Reply::flag(free))
+}
+
+fn setnx_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
+    view.facts(args.maybe()?).map(|_| Reply::flag(false))
 }
 
 fn setrange(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {

@@ -1,7 +1,9 @@
-//! Two machines that apply the same commands and must agree: one answers, the other only applies.
+//! Two machines that apply the same commands and must agree: one answers, the other only applies. A write that the state takes for a no-op
+//! must turn out to be one.
 
 #![allow(dead_code, unreachable_pub)] // each test file uses its own part of this
 
+use steadfast_core::commands::{Handler, resolve};
 use steadfast_core::entry::{encode_entry, encode_tick, push_command, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink};
 use steadfast_core::reply::Reply;
@@ -53,7 +55,18 @@ impl Twins {
         let mut batch = Vec::new();
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         push_command(&mut batch, 1, NO_LIMIT, db, &argv);
-        self.request(&batch)
+        let no_op = self.as_no_op(db, &argv).map(|reply| (reply, self.world.machine.revision()));
+        let reply = self.request(&batch);
+        if let Some(foreseen) = no_op {
+            assert_eq!(foreseen, (reply.clone(), self.world.machine.revision()), "it was no no-op");
+        }
+        reply
+    }
+
+    /// What a gateway would answer without the log.
+    pub fn as_no_op(&self, db: u8, argv: &[&[u8]]) -> Option<Reply<'static>> {
+        let Handler::Unless { no_op, .. } = resolve(argv).ok()?.handler else { return None };
+        self.world.machine.answer_no_op(no_op, usize::from(db), argv, UnixMillis(self.world.now))
     }
 
     /// Applies a transaction.

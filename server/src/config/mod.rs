@@ -138,6 +138,8 @@ pub struct Config {
     pub snapshot_pace: u64,
     /// The least of `snapshot_log_bytes` where that is 0: as Redis rewrites its own log. No flag either.
     pub snapshot_log_bytes_min: u64,
+    /// Whether applied state answers writes that would change nothing. No flag: the simulator has seeds with and without.
+    pub answers_no_ops: bool,
     /// Bytes of one log segment.
     pub segment_bytes: u64,
     /// What is logged, and where to.
@@ -212,6 +214,7 @@ impl Default for Config {
             snapshot_step_bytes: 64 << 10,
             snapshot_pace: 4,
             snapshot_log_bytes_min: 64 << 20,
+            answers_no_ops: true,
             segment_bytes: 16 << 20,
             logs: LogSettings::default(),
             pidfile: String::new(),

@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use steadfast_core::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, free_port, wait_for};
+use crate::harness::{Client, Node, TempDir, free_port, said, wait_for};
 
 /// Sends commands in one write.
 fn send(client: &mut Client, commands: &[&str]) {
@@ -148,4 +148,29 @@ fn local_commands_run_with_their_transaction() {
     let ran = behind(call(&mut client, &transaction));
     assert_eq!(ran, [exec, Reply::bulk(b"renamed"), limit("77"), Reply::bulk(b"v")]);
     assert_eq!(call(&mut client, &["EXISTS k"]), [Reply::Int(0)], "it was written to database 3");
+}
+
+/// Who asks for a lock that is taken, or looks into an empty queue, adds nothing to the log, and is counted as any other. Behind a write of
+/// its own connection such a command waits for its turn.
+#[test]
+fn no_ops_need_no_log_and_overtake_nothing() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    assert_eq!(call(&mut client, &["SET lock mine NX"]), [Reply::Ok]);
+    let mut calls = 1;
+    wait_for("the node has no entry of its own under way", || {
+        let applied = node.info("total_requests_applied");
+        let replies = call(&mut client, &["SET lock yours NX PX 5000", "RPOP queue", "DEL queue"]);
+        assert_eq!(replies, [Reply::Nil, Reply::Nil, Reply::Int(0)]);
+        calls += 1;
+        (node.info("total_requests_applied") == applied).then_some(())
+    });
+    assert!(
+        said(&mut client, "INFO commandstats").contains(&format!("cmdstat_set:calls={calls},"))
+    );
+
+    let replies =
+        call(&mut client, &["LPUSH queue job", "RPOP queue", "DEL lock", "SETNX lock yours"]);
+    assert_eq!(replies, [Reply::Int(1), Reply::bulk(b"job"), Reply::Int(1), Reply::Int(1)]);
 }

@@ -598,6 +598,13 @@ pub const ALL: &[Entry] = &[
     .within(50),
     fields::KEEPS_END,
     Entry::new(
+        "no-op-without-index",
+        Planted::Inside(Canary::NoOpWithoutIndex),
+        "a follower answers a write that would change nothing in the state that it has",
+        &["stale-read"],
+    )
+    .found_in(crate::scenario::NO_OPS, 20),
+    Entry::new(
         "deadline-only-sooner",
         Planted::Inside(Canary::DeadlineOnlySooner),
         "a deadline can be moved to sooner only",

@@ -1,7 +1,7 @@
 //! The log as witness. The committed log is replayed through the independent model; every operation of every client must have
 //! its place in it: what was acknowledged stands there once, what was refused does not, each reply is the model's, the order is
 //! that of real time and of each connection. Reads served without the log must fit some state between what was
-//! acknowledged before they began and what was applied when they returned.
+//! acknowledged before they began and what was applied when they returned. So must writes that changed nothing and are not in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,6 +48,24 @@ pub fn check_by(
     for request in model.still_waiting() {
         executed.entry(request.connection()).or_default().push(request.clone());
     }
+    // Of no-ops that are alike, and were under way together, the first may stand in the log as well as the last.
+    let judge = |late| judge(&model, operations, (log, &executed), clocks, late);
+    let violations = judge(|operation| operation.request.is_read());
+    let is_excused = !violations.is_empty() && judge(Operation::is_like_read).is_empty();
+    if is_excused { Vec::new() } else { violations }
+}
+
+/// Whether the last ones are those that stand in the log, of several such operations that are alike.
+type IsLate = fn(&Operation) -> bool;
+
+/// Holds the operations to what the log has executed for each connection.
+fn judge(
+    model: &Model,
+    operations: &[Operation],
+    (log, executed): (&BTreeMap<u64, LogRecord>, &BTreeMap<ConnectionId, Vec<Executed>>),
+    clocks: Clocks,
+    is_late: IsLate,
+) -> Vec<Violation> {
     let mut connections: BTreeMap<ConnectionId, Vec<usize>> = BTreeMap::new();
     for (at, operation) in operations.iter().enumerate() {
         connections.entry(operation.connection).or_default().push(at);
@@ -55,9 +73,9 @@ pub fn check_by(
     let mut violations = Vec::new();
     let mut places = vec![None; operations.len()];
     for (connection, own) in &connections {
-        let logged = executed.remove(connection).unwrap_or_default();
+        let logged = executed.get(connection).map(Vec::as_slice).unwrap_or_default();
         let sent: Vec<&Operation> = own.iter().filter_map(|at| operations.get(*at)).collect();
-        match align(&sent, &logged) {
+        match align(&sent, logged, is_late) {
             Ok(found) => {
                 for (at, place) in own.iter().zip(found) {
                     if let Some(slot) = places.get_mut(*at) {
@@ -68,7 +86,8 @@ pub fn check_by(
             Err(violation) => violations.push(violation),
         }
     }
-    for request in executed.values().flatten() {
+    let unsent = executed.iter().filter(|(connection, _)| !connections.contains_key(connection));
+    for request in unsent.flat_map(|(_, requests)| requests) {
         let text = format!("{} stands in the log, but nobody sent it", request.readable());
         violations.push(Violation::new("exactly-once", text));
     }
@@ -76,7 +95,7 @@ pub fn check_by(
         violations.extend(log_time::check(log, &sent_until(operations, &places), clocks));
     }
     if violations.is_empty() {
-        let reads = Reads { operations, model: &model, bounded_clocks: clocks.are_kept() };
+        let reads = Reads { operations, model, bounded_clocks: clocks.are_kept() };
         violations.extend(reads.check(&places, &connections));
     }
     violations
@@ -119,12 +138,16 @@ fn fits(operation: &Operation, request: &Executed) -> Result<(), &'static str> {
 
 /// Whether an operation may have no place in the log.
 fn may_be_missing(operation: &Operation) -> bool {
-    operation.outcome.reply().is_none() || operation.request.is_read()
+    operation.outcome.reply().is_none() || operation.is_like_read()
 }
 
 /// Finds for each operation of a connection its place in the log, in order, so that nothing is left over on either side. An operation
 /// takes the next request that it fits; where that leads to no end, it is tried without. What led to no end once is not tried again.
-fn align(sent: &[&Operation], logged: &[Executed]) -> Result<Vec<Option<usize>>, Violation> {
+fn align(
+    sent: &[&Operation],
+    logged: &[Executed],
+    is_late: IsLate,
+) -> Result<Vec<Option<usize>>, Violation> {
     let mut dead: BTreeSet<(usize, usize)> = BTreeSet::new();
     // For each operation so far: whether it took a request.
     let mut taken: Vec<bool> = Vec::with_capacity(sent.len());
@@ -150,7 +173,7 @@ fn align(sent: &[&Operation], logged: &[Executed]) -> Result<Vec<Option<usize>>,
             dead.insert((at, next));
         }
     }
-    leave_to_last(sent, logged, &mut taken);
+    leave_to_last(sent, logged, &mut taken, is_late);
     let mut rest = logged.iter();
     let places = taken.iter().map(|takes| {
         let request = if *takes { rest.next() } else { None };
@@ -161,12 +184,10 @@ fn align(sent: &[&Operation], logged: &[Executed]) -> Result<Vec<Option<usize>>,
 
 /// In front of a write those reads stand in the log that had not run yet: the last ones. Where several are alike the first have taken their
 /// places, and leave them to the last.
-fn leave_to_last(sent: &[&Operation], logged: &[Executed], taken: &mut [bool]) {
+fn leave_to_last(sent: &[&Operation], logged: &[Executed], taken: &mut [bool], is_late: IsLate) {
     let mut pairs: Vec<(&Operation, &mut bool)> = sent.iter().copied().zip(taken).collect();
     let mut left = logged;
-    let are_reads =
-        |one: &Operation, other: &Operation| one.request.is_read() && other.request.is_read();
-    for run in pairs.chunk_by_mut(|(one, _), (other, _)| are_reads(one, other)).rev() {
+    for run in pairs.chunk_by_mut(|(one, _), (other, _)| is_late(one) && is_late(other)).rev() {
         let count = run.iter().filter(|(_, takes)| **takes).count();
         let (before, mut own) = left.split_at(left.len() - count);
         for (operation, takes) in run.iter_mut().rev() {
@@ -212,7 +233,7 @@ fn explain(sent: &[&Operation], logged: &[Executed]) -> Violation {
                 rest.next();
             }
             Err("durability") if may_be_missing(operation) => {}
-            Err("replies" | "real-time") if operation.request.is_read() => {}
+            Err("replies" | "real-time") if operation.is_like_read() => {}
             Err("durability") => {
                 let text = format!(
                     "{}: acknowledged; in the log its connection goes on with {}",
@@ -314,7 +335,7 @@ impl Reads<'_> {
             let ceiling = ceiling.min(operation.applied_at_return);
             let index = match (place, &operation.outcome) {
                 (Some(index), _) => index,
-                (None, Outcome::Reply(reply)) if operation.request.is_read() => {
+                (None, Outcome::Reply(reply)) if operation.is_like_read() => {
                     match self.state_of(operation, reply, floor, ceiling) {
                         Ok(index) => index.unwrap_or(*own),
                         Err(violation) => return vec![violation],
@@ -393,6 +414,8 @@ impl Reads<'_> {
         ceiling: u64,
     ) -> Result<Option<u64>, Violation> {
         let Some(call) = operation.request.calls().first() else { return Ok(None) };
+        let no_op = operation.as_no_op();
+        let (call, reply) = no_op.as_ref().map_or((call, reply), |(call, reply)| (call, reply));
         let call = &*fields::on_items(call);
         let keys = call.get(1..).unwrap_or_default();
         let changes = self.model.changes(keys, floor, ceiling);

@@ -31,6 +31,7 @@ mod lock_under_gc;
 mod lone_node;
 mod lost_quorum;
 mod members;
+mod no_ops;
 mod paused_leader_read;
 mod paused_newcomer;
 mod power_cut_all;
@@ -97,6 +98,11 @@ pub const ALL: &[Scenario] = &[
         name: "fencing",
         story: "the faults of the swarm, over clients that ask for the fencing tokens of their locks",
         plan: fencing::plan,
+    },
+    Scenario {
+        name: NO_OPS,
+        story: "the faults of the swarm, over clients many of whose writes change nothing",
+        plan: no_ops::plan,
     },
     Scenario {
         name: "fields",
@@ -354,6 +360,9 @@ pub const ALL: &[Scenario] = &[
 pub fn named(name: &str) -> Option<&'static Scenario> {
     ALL.iter().find(|scenario| scenario.name == name)
 }
+
+/// The scenario in which writes that change nothing are answered without the log, whatever the seed.
+pub const NO_OPS: &str = "no-ops";
 
 impl Scenario {
     /// Whether it is made for one thing: neither the swarm nor calm.

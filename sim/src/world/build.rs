@@ -34,7 +34,7 @@ use crate::ports::disk::SharedPlatter;
 use crate::ports::heap;
 use crate::ports::net::{CLIENT_PORT, Outside, PEER_PORT, Tap, TurmoilNet, Weather};
 use crate::ports::pause::Pausable;
-use crate::scenario::SWARM;
+use crate::scenario::{NO_OPS, SWARM};
 use crate::trace::{Message, SharedTrace, What, Who, note};
 use crate::workload::calls::Attendant;
 use crate::workload::{Shared, Work};
@@ -176,6 +176,7 @@ fn config_of(id: u64, plan: &Plan) -> Config {
         segment_bytes: head.segment_bytes,
         snapshot_log_bytes: if log_grows(head) { 0 } else { head.snapshot_log_bytes },
         snapshot_log_bytes_min: head.snapshot_log_bytes / LOG_GROWTH,
+        answers_no_ops: head.seed >= SHORT_FROM_SEED || head.scenario == NO_OPS,
         held_log_bytes: held_log_bytes(head),
         snapshot_step_bytes: snapshot_step_bytes(head),
         snapshot_pace: snapshot_pace(head),
@@ -328,6 +329,7 @@ fn snapshot_step_bytes(head: &Head) -> usize {
 }
 
 /// From this seed on the swarm has little memory every other time. Planted bugs are looked for in the seeds before it.
+/// Writes that change nothing are answered without the log from here on, too.
 const SHORT_FROM_SEED: u64 = 1000;
 
 /// A log that grows with the state begins so many times shorter than another one: states are small here.

@@ -1,6 +1,7 @@
 //! Commands on sorted sets. The table is here; its handlers are in the modules beside it, each in the order of the table. Those that wait
 //! (BZPOPMIN and kin) pop with `pop`. Scripts: tests/scripts/sortedset.
 
+use super::no_op::no_member_to_pop;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 
 pub(super) mod blocking;
@@ -176,7 +177,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(2),
             keys: Keys::at(1),
             flags: Flags::FAST,
-            handler: Handler::Write(pop::zpopmax),
+            handler: Handler::Unless { no_op: no_member_to_pop, write: pop::zpopmax },
             docs: Docs {
                 summary: "Returns the highest-scoring members from a sorted set after removing them.",
                 syntax: "key [count]",
@@ -189,7 +190,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(2),
             keys: Keys::at(1),
             flags: Flags::FAST,
-            handler: Handler::Write(pop::zpopmin),
+            handler: Handler::Unless { no_op: no_member_to_pop, write: pop::zpopmin },
             docs: Docs {
                 summary: "Returns the lowest-scoring members from a sorted set after removing them.",
                 syntax: "key [count]",
