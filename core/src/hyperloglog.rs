@@ -138,15 +138,23 @@ struct Run {
     bytes: usize,
 }
 
+impl Run {
+    /// What one byte says by itself; none if it has a second one.
+    const fn short(byte: u8) -> Option<Self> {
+        let (value, count) = match byte {
+            0x80.. => ((byte >> 2 & 31) + 1, (byte & 3) + 1),
+            0x40.. => return None,
+            _ => (0, byte + 1),
+        };
+        Some(Self { value, count: count as usize, bytes: 1 })
+    }
+}
+
 fn run_at(bytes: &[u8], at: usize) -> Option<Run> {
     let first = *bytes.get(at)?;
-    Some(match first {
-        0x80.. => Run { value: (first >> 2 & 31) + 1, count: usize::from(first & 3) + 1, bytes: 1 },
-        0x40.. => {
-            let low = usize::from(*bytes.get(at + 1)?);
-            Run { value: 0, count: (usize::from(first & 63) << 8 | low) + 1, bytes: 2 }
-        }
-        _ => Run { value: 0, count: usize::from(first) + 1, bytes: 1 },
+    Run::short(first).or_else(|| {
+        let low = usize::from(*bytes.get(at + 1)?);
+        Some(Run { value: 0, count: (usize::from(first & 63) << 8 | low) + 1, bytes: 2 })
     })
 }
 
@@ -154,11 +162,9 @@ fn run_at(bytes: &[u8], at: usize) -> Option<Run> {
 static SHORT_RUNS: [u8; 256] = {
     let (mut counts, mut byte) = ([0; 256], 0);
     while byte < counts.len() {
-        counts[byte] = match byte {
-            0x80.. => (byte as u8 & 3) + 1,
-            0x40.. => 0,
-            _ => byte as u8 + 1,
-        };
+        if let Some(run) = Run::short(byte as u8) {
+            counts[byte] = run.count as u8;
+        }
         byte += 1;
     }
     counts

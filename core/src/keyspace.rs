@@ -289,6 +289,7 @@ impl Keyspace {
         Some((Place { db, slot, position }, item))
     }
 
+    #[inline]
     pub(crate) fn item(&self, place: Place) -> ItemRef<'_> {
         self.databases[place.db].slots.at(place.slot).item(place.position)
     }

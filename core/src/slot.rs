@@ -219,6 +219,7 @@ impl<'a> SlotRef<'a> {
         Parts::read(self.group.heap.at(place)).unwrap_or(Parts::FAILED)
     }
 
+    #[inline]
     fn parts(self, position: usize) -> Parts<'a> {
         self.parts_at(self.index().place(position))
     }
@@ -347,6 +348,7 @@ impl SlotMut<'_> {
         self.as_ref().len()
     }
 
+    #[inline]
     fn parts(&self, position: usize) -> Parts<'_> {
         self.as_ref().parts(position)
     }
@@ -533,8 +535,7 @@ impl SlotMut<'_> {
 
     /// An item's value, if it is held beside the heap.
     pub(crate) fn held_mut(&mut self, position: usize) -> Option<&mut Value> {
-        let slot = self.as_ref();
-        let number = slot.parts_at(slot.index().place(position)).value.err()?;
+        let number = self.parts(position).value.err()?;
         self.held.as_mut()?.values.get_mut(number as usize)
     }
 }

@@ -366,18 +366,21 @@ fn bit_to_set(mut args: Args<'_>) -> Result<(&[u8], u64, bool)> {
 
 fn setbit_no_op(view: &View<'_>, args: Args<'_>) -> Option<Reply<'static>> {
     let (key, offset, bit) = bit_to_set(args).ok()?;
-    let value = view.string(key).ok()??;
-    (offset / 8 < value.len() as u64 && bits::is_set(&value, offset) == bit)
-        .then(|| Reply::flag(bit))
+    holds_bit(&view.string(key).ok()??, offset, bit).then(|| Reply::flag(bit))
+}
+
+/// Whether a value reaches so far, and has this bit there: to set it changes nothing.
+fn holds_bit(value: &[u8], offset: u64, bit: bool) -> bool {
+    offset / 8 < value.len() as u64 && bits::is_set(value, offset) == bit
 }
 
 fn setbit(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     let (key, offset, bit) = bit_to_set(args)?;
     let value = tx.view().string(key)?.unwrap_or_default();
-    let (at, was) = ((offset / 8) as usize, bits::is_set(&value, offset));
-    if was == bit && at < value.len() {
-        return Ok(Reply::flag(was));
+    if holds_bit(&value, offset, bit) {
+        return Ok(Reply::flag(bit));
     }
+    let (at, was) = ((offset / 8) as usize, bits::is_set(&value, offset));
     let (old, mask) = (value.get(at).copied().unwrap_or(0), 0x80 >> (offset % 8));
     let new = if bit { old | mask } else { old & !mask };
     tx.overwrite(key, at, &[new])?;

@@ -79,8 +79,7 @@ impl Keyspace {
     }
 
     fn change_by(&mut self, place: Place, is_seen: bool, work: &mut dyn FnMut(&mut Value) -> bool) {
-        let item = self.databases[place.db].slots.at(place.slot).item(place.position);
-        let RecordRef { value, expires_at, changed, granted, is_lock } = item.record;
+        let RecordRef { value, expires_at, changed, granted, is_lock } = self.item(place).record;
         let revisions = |revision| if is_seen { (revision, revision) } else { (changed, granted) };
         let (old, kept, before, after);
         if matches!(value.content(), Content::Entries { .. }) && self.may_lend(place) {
