@@ -2,12 +2,15 @@
 
 mod world;
 
+use std::time::Duration;
+
 use steadfast_core::entry::{self, Part};
 use steadfast_replication::driver;
 use steadfast_replication::gateway::{Intake, PARCEL_BYTES_MAX};
 use steadfast_replication::ports::Disk as _;
 use steadfast_replication::storage;
 use steadfast_replication::storage::memory::{Failure, MemoryDisk};
+use tokio::time::sleep;
 use world::{MemoryNet, Running, Seen, THREE, config, equal, run, start, start_three, wait_for};
 
 async fn leader_of(nodes: &[Running]) -> usize {
@@ -51,6 +54,49 @@ fn one_node_end_to_end() {
             .await;
             disk = if start % 2 == 0 { node.crash().await } else { node.stop().await };
         }
+    });
+}
+
+/// How far the log is committed gets onto the disk also where no write follows: when the node stops, or has been idle for a while.
+#[test]
+fn the_commit_index_reaches_the_disk() {
+    run(async {
+        for stops in [true, false] {
+            let (net, disk) = (MemoryNet::new(), MemoryDisk::default());
+            let mut node = Running::start(&net, config(1, &[]), disk).await.expect("it opens");
+            node.submit(100);
+            wait_for("it is applied", || node.is_settled()).await;
+            let committed = node.status.commit_index();
+            let disk = if stops {
+                node.stop().await
+            } else {
+                sleep(Duration::from_millis(500)).await;
+                node.crash().await
+            };
+            let (_, found) = storage::open(disk, config(1, &[]).log).await.expect("it opens");
+            assert_eq!(found.hard_state.commit, committed, "stops: {stops}");
+        }
+    });
+}
+
+/// Also where it becomes known long after the last write: what is exported from a stopped node's directory would lack that write.
+#[test]
+fn a_late_commit_reaches_the_disk() {
+    run(async {
+        let net = MemoryNet::new();
+        net.set_rate(100_000);
+        let mut nodes = start_three(&net).await;
+        let mut leader = nodes.remove(leader_of(&nodes).await);
+        sleep(Duration::from_secs(1)).await;
+        leader.submit(35_000);
+        sleep(Duration::from_millis(250)).await; // the log has been sealed, and nobody misses the leader yet
+        let (written, term) = (leader.status.last_index(), leader.status.term());
+        assert!(leader.status.commit_index() < written);
+        wait_for("it is applied", || leader.is_settled()).await;
+        sleep(Duration::from_millis(500)).await;
+        assert_eq!((leader.status.last_index(), leader.status.term()), (written, term));
+        let found = storage::open(leader.crash().await, config(1, &THREE).log).await;
+        assert_eq!(found.expect("it opens").1.hard_state.commit, written);
     });
 }
 
@@ -148,7 +194,7 @@ fn an_unreadable_batch_is_not_logged() {
         }
         let logged = |node: &Running| node.status.last_index();
         let before: Vec<u64> = nodes.iter().map(logged).collect();
-        tokio::time::sleep(std::time::Duration::from_secs(5)).await; // of simulated time: it is sent again and again
+        sleep(Duration::from_secs(5)).await; // of simulated time: it is sent again and again
         assert_eq!(nodes.iter().map(logged).collect::<Vec<_>>(), before);
         assert!(nodes.iter().all(|node| node.seen.borrow().end.is_none()));
     });
@@ -269,7 +315,7 @@ fn slow_networks_carry_large_values() {
             (0..32).for_each(|_| nodes[at].submit(PARCEL_BYTES_MAX - 100));
         }
         for _ in 0..4 {
-            tokio::time::sleep(std::time::Duration::from_secs(30)).await; // of simulated time: 16 MiB need 42 s
+            sleep(Duration::from_secs(30)).await; // of simulated time: 16 MiB need 42 s
         }
         assert_settled(&nodes).await;
         assert!(nodes.iter().all(|node| node.status.term() == term), "nobody stood for leader");
@@ -330,7 +376,7 @@ fn wiped_nodes_never_vote() {
         for wiped in [&two, &three] {
             wait_for("it says why", || wiped.status.waiting().contains("another disk")).await;
         }
-        tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+        sleep(Duration::from_secs(30)).await;
         assert!(!one.is_leader() && !one.is_registered(), "one of three is no quorum");
         assert_eq!((two.status.term(), three.status.term()), (0, 0));
 
@@ -376,7 +422,7 @@ fn an_older_copy_of_a_member_is_refused() {
         }
         let old = start(&net, 2, copy).await;
         let one = start(&net, 1, disks.remove(0)).await;
-        tokio::time::sleep(std::time::Duration::from_secs(30)).await; // of simulated time
+        sleep(Duration::from_secs(30)).await; // of simulated time
         assert!(!one.is_registered() && !one.is_leader(), "a copy's vote is none");
         let three = start(&net, 3, disks.remove(1)).await;
         wait_for("the others go on", || one.is_registered() && three.is_registered()).await;

@@ -218,7 +218,7 @@ struct Writer<D: Disk> {
     /// place of its own entries).
     unreported: VecDeque<(u64, u64)>,
     no_space: bool,
-    /// The last group behind which a seal was written or is not needed.
+    /// The last group behind which a seal was written or is not needed. One is needed again where the commit index has moved since.
     sealed: u64,
     last_write: Instant,
     last_try: Instant,
@@ -450,8 +450,11 @@ impl<D: Disk> Writer<D> {
                 || new.vote != old.vote && !is_planted(Canary::VoteNotVital)
         });
         if self.entries.is_empty() && !vital {
-            // Only the commit index moved: a hint that goes along with a later group.
-            self.store.hard_state = self.hard_state.take().unwrap_or(self.store.hard_state);
+            // Only the commit index moved: a hint that goes along with a later group, at the latest with a seal.
+            if let Some(hint) = self.hard_state.take().filter(|new| *new != self.store.hard_state) {
+                self.store.hard_state = hint;
+                self.sealed = self.sealed.min(self.store.group.saturating_sub(1));
+            }
             self.written(u64::MAX).await;
             return Ok(());
         }
