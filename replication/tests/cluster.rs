@@ -4,6 +4,8 @@
 
 #[path = "cluster/disk.rs"]
 mod disk;
+#[path = "cluster/lagging.rs"]
+mod lagging;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -93,6 +95,7 @@ struct World {
     /// Bytes of log that each may hold in memory, and how often the disk was asked for what it does not hold.
     held_bytes: u64,
     reads: u64,
+    log_grows: bool,
     /// Entries sent to this node are lost, and nothing else.
     starved: Option<u64>,
 }
@@ -120,6 +123,7 @@ impl World {
             installs: 0,
             held_bytes,
             reads: 0,
+            log_grows: false,
             starved: None,
         };
         VOTERS.into_iter().for_each(|id| world.start(id));
@@ -133,6 +137,7 @@ impl World {
             incarnation: *incarnation,
             seed: id * 1000 + *incarnation,
             held_bytes: self.held_bytes,
+            snapshot_log_grows: self.log_grows,
             ..node_config(id)
         };
         let (snapshot, chunks) = disk.snapshot.unzip();
@@ -598,33 +603,6 @@ fn a_leader_without_room_steps_aside() {
     }
     world.set_full(full, false);
     settle(7, &mut world);
-}
-
-/// A member that is heard of and behind is kept log for, up to four times what makes a snapshot due, in memory or on the disk; beyond
-/// that it gets the state.
-#[test]
-fn a_connected_member_finds_its_log() {
-    for seed in 0..20_u64 {
-        for (parcels, is_installed) in [(60, false), (250, true)] {
-            let held_bytes = if seed.is_multiple_of(2) { u64::MAX } else { 500 };
-            let mut world = World::of_memory(seed, held_bytes);
-            settle(seed, &mut world);
-            let (leader, before) = (world.leader().expect("they have settled"), world.installs);
-            world.starved = Some(if leader == 1 { 2 } else { 1 });
-            for round in 1..=parcels * 20 {
-                if round % 20 == 0 {
-                    world.submit(leader);
-                }
-                world.round(round);
-            }
-            assert_eq!(world.leader(), Some(leader), "heartbeats get through");
-            let snapshot = world.processes[&leader].node.snapshot_index();
-            assert!(snapshot > 25, "snapshots were taken: {snapshot}");
-            world.starved = None;
-            settle(seed, &mut world);
-            assert_eq!(world.installs > before, is_installed, "seed {seed}, {parcels} parcels");
-        }
-    }
 }
 
 /// `MsgAppend`, `MsgAppendResponse`, `MsgSnapshot`, `MsgHeartbeat` and its answer of eraftpb.
