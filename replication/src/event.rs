@@ -196,6 +196,13 @@ pub enum Output {
         /// Whether the commit index in it must not be lost.
         vital: bool,
     },
+    /// Only the commit index has moved. Nothing waits for it: it may reach the log later, but before whatever comes behind it.
+    Hint {
+        /// As of a `Persist`. It may be reported, and need not be.
+        number: u64,
+        /// With the term and the vote that are durable.
+        hard_state: HardState,
+    },
     /// Make a received snapshot durable, hand it to the state machine, report `Persisted`.
     Install {
         /// The number to report. Entries behind the snapshot have one of their own.

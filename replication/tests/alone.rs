@@ -20,6 +20,32 @@ fn a_snapshot_counts_though_the_log_has_moved_on() {
     assert!((1..8).contains(&taken), "{taken} snapshots of 20,000 bytes of log");
 }
 
+/// Once an entry is durable nothing more has to be, before or behind its being applied: the commit index is a hint.
+#[test]
+fn a_write_waits_for_the_log_once() {
+    let mut node = alone(node_config(1));
+    let mut outputs = turn(&mut node, Input::Tick);
+    while let Some(number) = awaited(&outputs) {
+        outputs = turn(&mut node, Input::Persisted { number });
+    }
+    let op = entry::encode_parcel(1, 1, 1, Part::More, b"x").into();
+    let outputs = turn(&mut node, Input::Parcel { sequence: 1, op });
+    let number = awaited(&outputs).expect("it is written");
+    let outputs = turn(&mut node, Input::Persisted { number });
+    let [Output::Hint { hard_state, .. }, Output::Apply { .. }] = &outputs[..] else {
+        panic!("{outputs:?}");
+    };
+    assert_eq!(hard_state.commit, node.last_index());
+}
+
+/// The last number that is to be reported.
+fn awaited(outputs: &[Output]) -> Option<u64> {
+    outputs.iter().rev().find_map(|output| match output {
+        Output::Persist { number, .. } => Some(*number),
+        _ => None,
+    })
+}
+
 /// A large state is not written down again for every little bit of log, unless that is asked for, or the disk has no room for more.
 #[test]
 fn large_snapshots_are_taken_seldom() {

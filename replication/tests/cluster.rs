@@ -223,6 +223,9 @@ impl World {
                 Output::Persist { number, entries, hard_state, .. } => {
                     process.requests.push_back(Request::Append(number, entries, hard_state));
                 }
+                Output::Hint { number, hard_state } => {
+                    process.requests.push_back(Request::Append(number, vec![], Some(hard_state)));
+                }
                 Output::Install { number, meta, received, hard_state } => {
                     process
                         .requests

@@ -183,7 +183,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     /// Writes the identity down. What decides how the next start begins is vital: the node must not go on, or end, as if it were written.
     pub(super) fn save_meta(&mut self, vital: bool) -> Result<(), String> {
         self.standing.saves += 1;
-        self.ask_log(LogRequest::SaveMeta { meta: self.meta.clone(), vital })
+        self.log.ask(LogRequest::SaveMeta { meta: self.meta.clone(), vital })
     }
 
     /// An identity that was not vital found no room. It is needed when the log is lost, so it must not stay behind for long.

@@ -5,6 +5,7 @@
 //! Contract: figures in `Status` are published before any message that relies on them; nothing here waits for the event loop.
 
 mod holders;
+mod log_link;
 mod members;
 mod open;
 mod outbound;
@@ -34,6 +35,7 @@ use crate::storage::{
 use crate::transport::{Identity, Links, PeerEvent};
 use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
 
+use log_link::LogLink;
 use members::Standing;
 pub use open::{OpenError, Opened, Writer, open};
 use outbound::Outbound;
@@ -41,8 +43,6 @@ use underway::Underway;
 
 /// What a forming peer said counts for one to two of these; nodes greet each other more often, also where one does not answer at first.
 const HEARD_FOR: Duration = Duration::from_secs(2);
-/// Messages between driver and log writer at the most.
-const LOG_MESSAGES_MAX: usize = 16 * 1024;
 const PEER_EVENTS_MAX: usize = 1024;
 /// Inputs taken in one turn at the most, so that outputs are not held up without end.
 const TURN_INPUTS_MAX: usize = 1024;
@@ -127,7 +127,7 @@ struct Running<N: Net, C: Clock> {
     standing: Standing,
     links: Links<N>,
     clock: C,
-    log: mpsc::Sender<LogRequest>,
+    log: LogLink,
     outbound: Outbound,
     status: Arc<Status>,
     underway: Underway,
@@ -139,7 +139,6 @@ struct Running<N: Net, C: Clock> {
     leaving: Option<usize>,
     /// Beats that it may take: an election takes no longer.
     hand_over_beats: usize,
-    stopping: bool,
     ended: bool,
 }
 
@@ -192,7 +191,7 @@ impl Driver {
             standing,
             links,
             clock,
-            log: self.log,
+            log: LogLink::new(self.log),
             outbound: Outbound::new(outlet),
             status,
             underway: Underway::new(),
@@ -200,7 +199,6 @@ impl Driver {
             pieces: None,
             leaving: None,
             hand_over_beats: self.config.election_ticks,
-            stopping: false,
             ended: false,
         };
         let state = self.restore.map(|pieces| (restored_index, pieces));
@@ -429,6 +427,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     fn take(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Beat => {
+                self.log.send_hint()?;
                 self.step(Input::Tick);
                 self.court_on();
                 self.save_meta_again()?;
@@ -448,7 +447,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         match event {
             PeerEvent::Heard { peer, heard } => return self.take_heard(peer, heard),
             // What it had to write down now would not be written any more.
-            PeerEvent::Frame { .. } if self.stopping => {}
+            PeerEvent::Frame { .. } if self.log.is_closed() => {}
             PeerEvent::Frame { from, frame } => {
                 let word = frame.word();
                 if !frame.ops.is_empty() {
@@ -481,7 +480,7 @@ impl<N: Net, C: Clock> Running<N, C> {
                 self.status.set_connected(peer, false);
                 self.step(Input::Unreachable { peer });
             }
-            PeerEvent::SnapshotComes(arrival) => self.ask_log(LogRequest::Receive(arrival))?,
+            PeerEvent::SnapshotComes(arrival) => self.log.ask(LogRequest::Receive(arrival))?,
             PeerEvent::SnapshotReceived { message, meta, received } => {
                 self.step(Input::SnapshotReceived { message, meta, received });
             }
@@ -501,7 +500,7 @@ impl<N: Net, C: Clock> Running<N, C> {
             Some(Intake::Read { round }) => self.step(Input::Read { round }),
             Some(Intake::Tick) => self.step(Input::TickWanted),
             Some(Intake::Holders { question }) => self.ask_holders(question),
-            Some(Intake::Sync { index }) => self.ask_log(LogRequest::Sync { index })?,
+            Some(Intake::Sync { index }) => self.log.ask(LogRequest::Sync { index })?,
             Some(Intake::Applied { index, passed, registered }) => {
                 self.outbound.has_applied(index);
                 self.step(Input::Applied { index, passed, registered });
@@ -515,12 +514,12 @@ impl<N: Net, C: Clock> Running<N, C> {
                 self.links.learn(self.node.incarnations());
             }
             // Where the log was closed it has ended for that.
-            Some(Intake::RestoreFailed { why }) if !self.stopping => return Err(why),
+            Some(Intake::RestoreFailed { why }) if !self.log.is_closed() => return Err(why),
             Some(Intake::RestoreFailed { .. }) => {}
             Some(Intake::SnapshotBegun { index }) => self.step(Input::SnapshotBegun { index }),
             Some(Intake::Save) => self.step(Input::SnapshotAsked),
             Some(Intake::ReadSnapshot) => {
-                self.ask_log(LogRequest::LoadSnapshot { to: self.meta.node_id })?;
+                self.log.ask(LogRequest::LoadSnapshot { to: self.meta.node_id })?;
             }
             Some(Intake::SessionTime(time)) => self.step(Input::SessionTime(time)),
             Some(Intake::HandOver { to }) => self.step(Input::HandOver { to }),
@@ -539,9 +538,8 @@ impl<N: Net, C: Clock> Running<N, C> {
     fn leave(&mut self) -> Result<(), String> {
         let alone = self.node.is_sole_leader();
         let Some(beats) = self.leaving else { return Ok(()) };
-        if !self.stopping && (alone || beats == 0 || self.node.role() != Role::Leader) {
-            self.ask_log(LogRequest::Close)?;
-            self.stopping = true;
+        if !self.log.is_closed() && (alone || beats == 0 || self.node.role() != Role::Leader) {
+            self.log.ask(LogRequest::Close)?;
         }
         Ok(())
     }
@@ -588,7 +586,7 @@ impl<N: Net, C: Clock> Running<N, C> {
             Some(LogDone::MetaSaved) => return self.meta_saved(),
             Some(LogDone::MetaWithoutRoom) => self.meta_without_room(),
             Some(LogDone::Fatal(text)) => return Err(text),
-            Some(LogDone::Closed) | None if self.stopping => {
+            Some(LogDone::Closed) | None if self.log.is_closed() => {
                 self.out(Outlet::Stopped);
                 self.ended = true;
             }
@@ -695,12 +693,13 @@ impl<N: Net, C: Clock> Running<N, C> {
     fn carry_out(&mut self, output: Output) -> Result<(), String> {
         match output {
             Output::Persist { number, entries, hard_state, vital } => {
-                self.ask_log(LogRequest::Append { number, entries, hard_state, vital })?;
+                self.log.ask(LogRequest::Append { number, entries, hard_state, vital })?;
             }
-            Output::Discard { received } => self.ask_log(LogRequest::Discard { received })?,
+            Output::Hint { number, hard_state } => self.log.hold_hint(number, hard_state),
+            Output::Discard { received } => self.log.ask(LogRequest::Discard { received })?,
             Output::Install { number, meta, received, hard_state } => {
                 self.outbound.end_replay();
-                self.ask_log(LogRequest::Install { number, meta, received, hard_state })?;
+                self.log.ask(LogRequest::Install { number, meta, received, hard_state })?;
             }
             Output::Send { message, word } => {
                 let to = message.to;
@@ -711,9 +710,9 @@ impl<N: Net, C: Clock> Running<N, C> {
             Output::SendSnapshot { message } => {
                 let to = message.to;
                 self.announced.insert(to, message);
-                self.ask_log(LogRequest::LoadSnapshot { to })?;
+                self.log.ask(LogRequest::LoadSnapshot { to })?;
             }
-            Output::ReadEntries { range } => self.ask_log(LogRequest::ReadEntries { range })?,
+            Output::ReadEntries { range } => self.log.ask(LogRequest::ReadEntries { range })?,
             Output::Apply { entries } => {
                 self.links.learn(self.node.incarnations()); // these entries may have raised them
                 self.out(Outlet::Apply { entries });
@@ -727,7 +726,7 @@ impl<N: Net, C: Clock> Running<N, C> {
             Output::AbandonSnapshot => self.pieces = None,
             Output::SaveSnapshot { meta, compact_to } => {
                 if let Some(pieces) = self.pieces.take() {
-                    self.ask_log(LogRequest::SaveSnapshot { meta, pieces, compact_to })?;
+                    self.log.ask(LogRequest::SaveSnapshot { meta, pieces, compact_to })?;
                 }
             }
             Output::ChangeRefused { ticket, why } => {
@@ -772,20 +771,6 @@ impl<N: Net, C: Clock> Running<N, C> {
                 batch.push(op);
             }
             self.links.send(to, &PeerFrame { ops: batch, ..PeerFrame::default() });
-        }
-    }
-
-    fn ask_log(&self, request: LogRequest) -> Result<(), String> {
-        if self.stopping {
-            return Ok(()); // it was told to close: what comes now was promised to nobody
-        }
-        match self.log.try_send(request) {
-            // An ended writer says why in its last report, or by the end of its reports.
-            Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
-            Err(mpsc::error::TrySendError::Full(_)) => Err(format!(
-                "the log writer is {LOG_MESSAGES_MAX} requests behind, more than can be under way. Every acknowledged write \
-                 is in the log; start this node again, and look at its disk if it comes back."
-            )),
         }
     }
 

@@ -6,7 +6,8 @@ use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
 use tokio::sync::mpsc;
 
-use super::{Driver, LOG_MESSAGES_MAX, ReplicationConfig};
+use super::log_link::LOG_MESSAGES_MAX;
+use super::{Driver, ReplicationConfig};
 use crate::electorate::Electorate;
 use crate::event::Known;
 use crate::formation::{Member, Record, removed};

@@ -32,9 +32,8 @@ impl Node {
             HardState { term: hs.term, vote: hs.vote, commit: hs.commit }
         });
         let entries = ready.take_entries();
-        let mut written = hard_state.is_some() || !entries.is_empty();
         let voted = hard_state.map(|hard_state| (hard_state.term, hard_state.vote));
-        let mut hard_state = hard_state;
+        let (mut hard_state, mut written) = (hard_state, false);
         if !ready.snapshot().is_empty() {
             let index = ready.snapshot().get_metadata().index;
             let taken_on = self.received.take().filter(|(meta, _)| meta.index == index);
@@ -53,9 +52,7 @@ impl Node {
             let durable = if entries.is_empty() { number } else { number - 1 };
             self.outputs.push_back(Output::Install { number: durable, meta, received, hard_state });
         }
-        if !entries.is_empty() || hard_state.is_some() {
-            self.persist(number, &entries, hard_state, settles > 0);
-        }
+        written |= self.persist(number, &entries, hard_state, settles > 0);
         let committed = ready.take_committed_entries();
         let mut messages = ready.take_persisted_messages();
         let early = messages.extract_if(.., |m| leaves_early(m) || self.is_no_promise(m));
@@ -97,13 +94,21 @@ impl Node {
             && !is_planted(Canary::BeatsAwaitDisk)
     }
 
+    /// Hands to the log what is new for it; whether the ready has to wait for that.
     fn persist(
         &mut self,
         number: u64,
         entries: &[eraftpb::Entry],
         hard_state: Option<HardState>,
         vital: bool,
-    ) {
+    ) -> bool {
+        if entries.is_empty() {
+            let Some(hard_state) = hard_state else { return false };
+            if !vital && (hard_state.term, hard_state.vote) == self.durable_vote {
+                self.outputs.push_back(Output::Hint { number, hard_state });
+                return false;
+            }
+        }
         for entry in entries {
             self.log_bytes += entry.data.len() as u64 + 32;
             if let Some(stamp) = stamp_of(&entry.data) {
@@ -113,6 +118,7 @@ impl Node {
         self.raw.mut_store().append(entries);
         let entries = entries.iter().map(wire::log_entry).collect();
         self.outputs.push_back(Output::Persist { number, entries, hard_state, vital });
+        true
     }
 
     pub(super) fn hand_out(&mut self, entries: Vec<eraftpb::Entry>) {

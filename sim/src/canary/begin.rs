@@ -5,19 +5,19 @@
 use super::Entry;
 
 const LAST_FOUND: &[(&str, u64)] = &[
-    ("answers-ahead", 35),
-    ("ghost-waiters", 7),
-    ("install-not-saved", 17),
-    ("late-words-count", 17),
-    ("lease-at-election", 15),
+    ("answers-ahead", 76),
+    ("ghost-waiters", 11),
+    ("install-not-saved", 31),
+    ("late-words-count", 51),
+    ("lease-at-election", 18),
     ("lease-from-answer", 22),
-    ("number-rebound", 23),
+    ("number-rebound", 29),
     ("old-words-believed", 27),
     ("read-before-applied", 17),
-    ("refused-counts-as-logged", 197),
+    ("refused-counts-as-logged", 203),
     ("removed-leader-stays", 330),
     ("subscribers-kept", 93),
-    ("vote-after-start", 25),
+    ("vote-after-start", 51),
     ("waiters-last-in-first-out", 18),
 ];
 

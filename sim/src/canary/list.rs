@@ -431,7 +431,7 @@ pub const ALL: &[Entry] = &[
         "a node that has just started votes at once",
         &["stale-read", "linearizable"],
     )
-    .found_in("restart-in-lease", 50),
+    .found_in("restart-in-lease", 200), // it shows in 3 of a hundred
     Entry::new(
         "read-context-reused",
         Planted::Inside(Canary::ReadContextReused),
