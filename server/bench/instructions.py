@@ -1,49 +1,53 @@
 #!/usr/bin/env python3
-"""Counts instructions of what every request goes through, which no other load on the machine can change.
+"""Counts the instructions per request of the hot paths. Unlike a duration, the count does not depend on other load. Needs Valgrind.
 
-    instructions.py HOT_PATHS [--gate] [NAME ..]
+`.ci/full instructions` runs this script with --gate on the dist build. After an optimization, lower the budget in instructions.txt."""
 
-HOT_PATHS is the example of that name, which `cargo test` builds, or `cargo build --release --example hot_paths -p steadfast-server`. Prints
-instructions for one request each. With `--gate` it fails where they are more than `instructions.txt` has, by a twentieth, for processors
-differ in how they copy; that file is of the build of `cargo test`. Who makes something cheaper puts the new figure there. Needs valgrind."""
-
+import argparse
 import os
 import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-TIMES = 10_000
-BUDGETS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "instructions.txt")
+REQUESTS = 10_000
+BUDGETS = Path(__file__).with_name("instructions.txt")
+# The C library selects its copy routines by processor model, so counts differ slightly between machines.
+TOLERANCE = 1.05
 
 
-def counted(program, name, times):
-    words = ["valgrind", "--tool=callgrind", "--callgrind-out-file=/dev/null", program, name, str(times)]
-    done = subprocess.run(words, capture_output=True, text=True, check=False)
-    found = re.search(r"Collected : (\d+)", done.stderr)
-    if done.returncode != 0 or not found:
-        sys.exit(f"{' '.join(words)} failed: {done.stderr[-2000:]}")
+def count_instructions(program, name, requests):
+    argv = ["valgrind", "--tool=callgrind", "--callgrind-out-file=/dev/null", program, name, str(requests)]
+    result = subprocess.run(argv, capture_output=True, text=True, check=False)
+    found = re.search(r"Collected : (\d+)", result.stderr)
+    if result.returncode != 0 or not found:
+        sys.exit(f"{' '.join(argv)} failed: {result.stderr[-2000:]}")
     return int(found[1])
 
 
 def main():
-    program, gated = sys.argv[1], "--gate" in sys.argv
-    with open(BUDGETS, encoding="utf-8") as file:
-        budgets = {name: int(count) for name, count in (line.split() for line in file)}
-    names = [word for word in sys.argv[2:] if word != "--gate"] or list(budgets)
-    if not names:
-        sys.exit("instructions.txt has no figures: nothing would be counted. Take them back from the commit before.")
+    budgets = {name: int(count) for name, count in map(str.split, BUDGETS.read_text(encoding="utf-8").splitlines())}
+    if not budgets:
+        sys.exit("instructions.txt is empty, so nothing would be checked. Restore it from Git.")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program", help="the hot_paths executable; the budgets apply to the dist build")
+    parser.add_argument("names", nargs="*", help=f"the paths to measure (default: {' '.join(budgets)})")
+    parser.add_argument("--gate", action="store_true", help="fail if a count exceeds its budget by more than 5 %%")
+    arguments = parser.parse_intermixed_args()
+    names = arguments.names or list(budgets)
+
+    over_budget = []
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        # What comes before is the same for any number of times.
-        runs = {(name, times): pool.submit(counted, program, name, times) for name in names for times in (0, TIMES)}
-        dear = []
+        runs = {(name, n): pool.submit(count_instructions, arguments.program, name, n) for name in names for n in (0, REQUESTS)}
         for name in names:
-            each = (runs[name, TIMES].result() - runs[name, 0].result()) // TIMES
-            print(f"{name:8}{each:8}{f'  may take {budgets[name]}' if gated else ''}", flush=True)
-            if gated and each > budgets[name] * 1.05:
-                dear.append(name)
-    if dear:
-        sys.exit(f"{', '.join(dear)}: more instructions than instructions.txt has. If that has to be, say why where you change it.")
+            count = (runs[name, REQUESTS].result() - runs[name, 0].result()) // REQUESTS
+            print(f"{name:8}{count:8}  budget {budgets[name]}", flush=True)
+            if count > budgets[name] * TOLERANCE:
+                over_budget.append(name)
+    if arguments.gate and over_budget:
+        sys.exit(f"over budget: {', '.join(over_budget)}. If the cost is necessary, raise it in instructions.txt and explain why.")
 
 
-main()
+if __name__ == "__main__":
+    main()

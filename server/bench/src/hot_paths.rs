@@ -1,6 +1,6 @@
-//! What every request goes through, without sockets and threads, so that instructions can be counted: `bench/instructions.py` runs it.
+//! Runs the code paths of a request without sockets and threads, so that `instructions.py` can count their instructions.
 //!
-//! Usage: `hot_paths NAME TIMES`. Runs that so often, after preparations that are the same for any number of times.
+//! Usage: `hot_paths NAME TIMES`. The setup does not depend on TIMES, so a run with 0 measures only the setup.
 
 use std::error::Error;
 use std::hint::black_box;

@@ -1,19 +1,14 @@
-"""How long a script goes on that does one thing without end: the CPU time that the server spends until one of its budgets stops it.
-Whatever the script does, that is to be some seconds: a kind of loop that takes much longer, or is stopped much earlier, has a wrong price.
+#!/usr/bin/env python3
+"""Measures how much CPU time the server spends on an endless Lua loop before a script budget stops it.
 
-Usage: runaway.py BINARY [WORD]. Only loops whose name has the word in it are run. Prints seconds; asserts nothing about time, but that each
-loop is stopped, and that nothing of what it wrote is left."""
+Every kind of loop should be stopped after a few seconds. If a loop runs much longer or much shorter, the cost of its operation is set
+incorrectly. Asserts that each loop is stopped and that it leaves no new key behind, but nothing about the times."""
 
-import sys
-import time
+import common
+from common import Client, Node, Processes, cpu_seconds
 
-from processes import running
-from resp import Client
-
-BINARY = sys.argv[1]
-WORD = sys.argv[2] if len(sys.argv) > 2 else ""
 ENTRIES = 100_000
-PATIENCE_SECONDS = 120
+TIMEOUT_SECONDS = 120
 
 FILL = """for i = 1, ARGV[1] do
     redis.call('SET', 'key:' .. i, i)
@@ -25,15 +20,15 @@ FILL = """for i = 1, ARGV[1] do
 end
 return redis.call('HSET', 'small', 'a', 1, 'b', 2, 'c', 3)"""
 
-# What stands before the loop, if anything, and what it does.
+# The body of each loop. Code before an @ runs once, before the loop.
 LOOPS = {
-    "nothing": "",
-    "sums": "n = n + i % 7 * 3",
-    "calls of functions": "local function f(a) return a end @ f(n)",
+    "empty loop": "",
+    "arithmetic": "n = n + i % 7 * 3",
+    "function calls": "local function f(a) return a end @ f(n)",
     "closures": "local f = function() return n end",
     "small tables": "local t = {n}",
     "tables of ten": "local t = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10}",
-    "tables with names": "local t = {a = n, b = 2, c = 3}",
+    "tables with named fields": "local t = {a = n, b = 2, c = 3}",
     "table writes": "local t = {} @ t[i % 100000] = i",
     "random table reads": "local t = {} for i = 1, 1e6 do t[i] = i end @ n = t[i * 7919 % 1000000 + 1]",
     "table.insert": "local t = {} @ table.insert(t, i) if #t > 1000 then t = {} end",
@@ -42,14 +37,18 @@ LOOPS = {
     "table.foreachi": "local t = {} for i = 1, 1e4 do t[i] = i end @ table.foreachi(t, math.abs)",
     "unpack": "local t = {} for i = 1, 7000 do t[i] = i end @ n = select('#', unpack(t))",
     "table.sort": "local t = {} for i = 1, 1e4 do t[i] = i end @ for j = 1, 1e4 do t[j] = j * 7919 % 10007 end table.sort(t)",
-    "table.sort of texts": "local s = {} for j = 1, 1e4 do s[j] = 'text:' .. j * 7919 % 10007 end @ local t = {unpack(s, 1, 7000)} table.sort(t)",
-    "table.sort by a function": "@ local t = {} for j = 1, 1e3 do t[j] = j * 7919 % 10007 end table.sort(t, function(a, b) return a > b end)",
+    "table.sort of strings": (
+        "local s = {} for j = 1, 1e4 do s[j] = 'text:' .. j * 7919 % 10007 end @ local t = {unpack(s, 1, 7000)} table.sort(t)"
+    ),
+    "table.sort by a function": (
+        "local t = {} for j = 1, 1e3 do t[j] = j * 7919 % 10007 end table.sort(t, function(a, b) return a > b end)"
+    ),
     "table.concat": "local t = {} for i = 1, 1e4 do t[i] = 'text' end @ table.concat(t, ',')",
     "pairs": "local t = {} for i = 1, 1000 do t['k' .. i] = i end @ for k, v in pairs(t) do n = v end",
     "ipairs": "local t = {} for i = 1, 1000 do t[i] = i end @ for k, v in ipairs(t) do n = v end",
-    "short texts": "local s = 'text:' .. i",
-    "long texts": "local s = string.rep('x', 100000) @ local longer = s .. i",
-    "a text that grows": "local s = '' @ s = s .. 'x' if #s > 10000 then s = '' end",
+    "short strings": "local s = 'text:' .. i",
+    "long strings": "local s = string.rep('x', 100000) @ local longer = s .. i",
+    "a growing string": "local s = '' @ s = s .. 'x' if #s > 10000 then s = '' end",
     "tostring": "tostring(i)",
     "tonumber": "tonumber('12345')",
     "string.format": "string.format('%d:%s', i, 'text')",
@@ -65,10 +64,10 @@ LOOPS = {
     "string.gsub": "local s = string.rep('x', 1000) @ s:gsub('x', 'y')",
     "string.gsub by a function": "local s = string.rep('x', 1000) @ s:gsub('x', function(x) return 'y' end)",
     "string.gmatch": "local s = string.rep('word ', 100) @ for w in s:gmatch('%a+') do n = w end",
-    "a pattern that goes back": "local s = string.rep('a', 1000) @ s:find('.-.-b')",
+    "a backtracking pattern": "local s = string.rep('a', 1000) @ s:find('.-.-b')",
     "a pattern with sets": "local s = string.rep('a', 1000) @ s:find('[^%s%d][%w_.-]*[%d%p]$')",
     "pcall": "pcall(error, 'x')",
-    "pcall of a wrong operation": "pcall(function() return n.x.y end)",
+    "pcall of a runtime error": "pcall(function() return n.x.y end)",
     "coroutines": "coroutine.wrap(function() coroutine.yield(1) end)()",
     "one coroutine": "local f = coroutine.wrap(function() while true do coroutine.yield(1) end end) @ f()",
     "metatables": "local t = setmetatable({}, {__index = function(_, k) return k end}) @ n = t[i]",
@@ -82,7 +81,7 @@ LOOPS = {
     "cmsgpack": "local t = {a = 1, b = {1, 2, 3}, c = 'text'} @ cmsgpack.unpack(cmsgpack.pack(t))",
     "struct": "struct.unpack('>I4s', struct.pack('>I4s', i, 'text'))",
     "redis.sha1hex": "redis.sha1hex('text')",
-    "redis.sha1hex of a long text": "local s = string.rep('x', 100000) @ redis.sha1hex(s)",
+    "redis.sha1hex of a long string": "local s = string.rep('x', 100000) @ redis.sha1hex(s)",
     "GET": "redis.call('GET', 'key:1')",
     "GET of many": "redis.call('GET', 'key:' .. i * 7919 % 100000)",
     "SET": "redis.call('SET', 'key:1', i)",
@@ -116,29 +115,27 @@ LOOPS = {
 }
 
 
-def cpu_seconds(client):
-    """A function that tells how much CPU time the server's process has spent; see clock_getcpuclockid(3)."""
-    clock = ~int(client.info("process_id")) << 3 | 2
-    return lambda: time.clock_gettime(clock)
-
-
 def main():
-    node = lambda port, directory: [BINARY, "server", "--port", str(port), "--dir", directory, "--appendfsync", "no"]
-    with running(node) as (port,):
-        client = Client(port)
-        client.socket.settimeout(PATIENCE_SECONDS)
+    parser = common.argument_parser(__doc__, "steadfast")
+    parser.add_argument("filter", nargs="?", default="", help="run only the loops whose name contains this text")
+    options = parser.parse_args()
+    loops = {name: code for name, code in LOOPS.items() if options.filter in name}
+    if not loops:
+        parser.error(f"no loop name contains {options.filter!r}")
+    with Processes() as processes:
+        node = Node(processes, options.steadfast, ["--appendfsync", "no"]).start().wait()
+        client = Client(node.port)
+        client.socket.settimeout(TIMEOUT_SECONDS)
         assert client.call("EVAL", FILL, "0", str(ENTRIES)) == ":3"
-        spent = cpu_seconds(client)
-        for name, words in LOOPS.items():
-            if WORD not in name:
-                continue
-            before, _, body = words.rpartition("@")
-            began = spent()
-            outcome = client.call("EVAL", f"local n, i = 0, 0 {before} while true do i = i + 1 {body} end", "0")
-            took = spent() - began
-            assert "the script was stopped" in outcome, f"{name}: {outcome}"
-            assert client.call("DBSIZE") == f":{ENTRIES + 6}", f"{name} left something behind"
-            print(f"{name:30} {took:6.2f} s", flush=True)
+        for name, code in loops.items():
+            setup, _, body = code.rpartition("@")
+            before = cpu_seconds(node)
+            reply = client.call("EVAL", f"local n, i = 0, 0 {setup} while true do i = i + 1 {body} end", "0")
+            seconds = cpu_seconds(node) - before
+            assert "the script was stopped" in reply, f"{name}: {reply}"
+            assert client.call("DBSIZE") == f":{ENTRIES + 6}", f"{name}: the script's writes were not rolled back"
+            print(f"{name:30} {seconds:6.2f} s", flush=True)
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,87 @@
+#!/usr/bin/env python3
+"""Measures the longest event loop iteration during UNLINK, expiry, FLUSHALL and BGSAVE of very large data.
+
+A second connection sends PING continuously. The CPU time of the event loop thread across two PINGs is an upper bound for the longest
+iteration, even on a busy machine. Prints the maximum of each round in milliseconds, starting with an idle node. Asserts nothing about
+the results."""
+
+import time
+
+import common
+from common import Client, Node, Processes, wait_until
+
+BATCH = 1000
+# The command that adds elements to each type, and the arguments for one element.
+COLLECTIONS = {
+    "hash": ("HSET large", "field:{0} value"),
+    "list": ("RPUSH large", "element:{0}"),
+    "set": ("SADD large", "member:{0}"),
+    "sorted set": ("ZADD large", "{0} member:{0}"),
+}
+
+
+def fill(client, count, command, element):
+    for first in range(0, count, BATCH):
+        elements = " ".join(map(element.format, range(first, min(first + BATCH, count))))
+        reply = client.call(*command.split(), *elements.split())
+        assert not reply.startswith("-"), reply
+
+
+class Prober(common.Repeater):
+    """Sends PING continuously, and before each PING reads the CPU time of the event loop, which is the node's main thread."""
+
+    def __init__(self, port, schedstat):
+        super().__init__()
+        self.client, self.schedstat, self.nanoseconds = Client(port), schedstat, []
+
+    def step(self):
+        self.schedstat.seek(0)
+        self.nanoseconds.append(int(self.schedstat.read().split()[0]))
+        self.client.call("PING")
+
+
+def longest_iteration_ms(node, client, *command):
+    """Runs the command, if one is given, and returns an upper bound for the longest iteration until one second after its reply."""
+    pid = node.process.pid
+    with open(f"/proc/{pid}/task/{pid}/schedstat", "rb", buffering=0) as schedstat, Prober(node.port, schedstat) as prober:
+        if command:
+            client.call(*command)
+        time.sleep(1)  # incremental work continues after the reply
+    # The kernel updates the CPU time when the thread sleeps, so a reading can lag by one PING. Compare readings that are two apart.
+    return max(later - earlier for earlier, later in zip(prober.nanoseconds, prober.nanoseconds[2:])) / 1e6
+
+
+def report(title, milliseconds):
+    print(f"{title:34} {'  '.join(f'{value:6.2f}' for value in sorted(milliseconds))} ms", flush=True)
+
+
+def main():
+    parser = common.argument_parser(__doc__, "steadfast")
+    common.add_count(parser, "--rounds", 3, "measurements per operation")
+    common.add_count(parser, "--elements", 1_000_000, "number of elements or keys")
+    options = parser.parse_args()
+    with Processes() as processes:
+        # An automatic snapshot would add its own cost to the measurements.
+        node = Node(processes, options.steadfast, ["--appendfsync", "no", "--snapshot-log-bytes", 8 << 30]).start().wait()
+        client = Client(node.port)
+        report("idle", [longest_iteration_ms(node, client) for _ in range(options.rounds)])
+        for kind, template in COLLECTIONS.items():
+            for name, command in {"UNLINK": ["UNLINK", "large"], "expiry": ["PEXPIRE", "large", "1"]}.items():
+                results = []
+                for _ in range(options.rounds):
+                    fill(client, options.elements, *template)
+                    results.append(longest_iteration_ms(node, client, *command))
+                    wait_until("the key is deleted", lambda: client.call("EXISTS", "large") == ":0")
+                report(f"{name} of a {kind}", results)
+        by_command = {"BGSAVE": [], "FLUSHALL": []}
+        for _ in range(options.rounds):
+            fill(client, options.elements, "MSET", "key:{0} value")
+            for command, results in by_command.items():
+                results.append(longest_iteration_ms(node, client, command))
+                wait_until("the snapshot is complete", lambda: client.info("rdb_bgsave_in_progress") == "0")
+        for command, results in by_command.items():
+            report(f"{command} of keys", results)
+
+
+if __name__ == "__main__":
+    main()
