@@ -1,12 +1,12 @@
-# The image that takes the place of redis:7-alpine: `docker build --tag steadfast .`, on amd64 and arm64.
-# server/tests/real/containers.py builds and runs it in an engine of its own; only cargo and apt-get are not the real ones there.
+# A drop-in replacement for the redis:7-alpine image, for amd64 and arm64. Build it with `docker build --tag steadfast .`.
+# server/tests/real/test_containers.py builds and runs this image, with stubs for cargo and apt-get.
 
 FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends busybox-static ca-certificates
 ENV CARGO_TARGET_DIR=/src/target
 
-# What others have written changes seldom: it is built first, for a workspace that has nothing else in it. What that makes of our packages is
-# forgotten again, or cargo would take it for them: files from outside may be older.
+# Build the dependencies in their own layer, with empty sources for our packages. Then delete the fingerprints of those packages: the real
+# sources may have older timestamps, and cargo would not rebuild them.
 WORKDIR /dependencies
 COPY .cargo/config.toml .cargo/
 COPY Cargo.toml Cargo.lock ./
@@ -15,22 +15,24 @@ COPY core/generate/Cargo.toml core/generate/
 COPY core/lua/Cargo.toml core/lua/
 COPY replication/Cargo.toml replication/
 COPY server/Cargo.toml server/
+COPY server/bench/Cargo.toml server/bench/
 COPY sim/Cargo.toml sim/
 COPY fuzz/Cargo.toml fuzz/
-RUN for package in core core/generate core/lua replication server sim fuzz; do mkdir $package/src && touch $package/src/lib.rs; done \
+RUN for package in core core/generate core/lua replication server server/bench sim fuzz; do \
+      mkdir $package/src && touch $package/src/lib.rs; done \
  && echo 'fn main() {}' | tee server/src/main.rs > sim/src/main.rs \
  && cargo static -p steadfast-server \
- && rm -rf $CARGO_TARGET_DIR/*/release/.fingerprint/steadfast-*
+ && rm -rf $CARGO_TARGET_DIR/*/dist/.fingerprint/steadfast-*
 
 WORKDIR /src
 COPY . .
-RUN cargo static -p steadfast-server && target/*/release/steadfast --version | grep steadfast
+RUN cargo static -p steadfast-server && target/*/dist/steadfast --version | grep steadfast
 
-# One program under its three names; a shell and its tools, for `sh -c` in commands, `grep` in health checks and `docker exec … ls`; authorities
-# that `redis-cli --tls` trusts; the users of the official image.
+# The image contains the executable under three names, BusyBox (for `sh -c` in commands, `grep` in health checks and `docker exec`), the CA
+# certificates for `redis-cli --tls`, and the users of the official image.
 RUN mkdir -p image/bin image/etc/ssl/certs image/tmp image/usr/local/bin data \
  && chmod 1777 image/tmp \
- && cp target/*/release/steadfast image/usr/local/bin/ \
+ && cp target/*/dist/steadfast image/usr/local/bin/ \
  && ln -s steadfast image/usr/local/bin/redis-server \
  && ln -s steadfast image/usr/local/bin/redis-cli \
  && cp /bin/busybox image/bin/ \
@@ -44,7 +46,7 @@ FROM scratch
 COPY --from=build /src/image /
 COPY --from=build --chown=999:1000 /src/data /data
 ENV PATH=/usr/local/bin:/bin
-# As redis-server is built for its image: all addresses, and a network of its own instead of protected mode.
+# Like the official image, listen on all addresses and rely on the container network instead of protected mode.
 ENV STEADFAST_SETTINGS="--bind * -::* --protected-mode no --dir /data"
 USER 999:1000
 WORKDIR /data
