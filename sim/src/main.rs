@@ -1,5 +1,4 @@
 //! The simulator on the command line. Without arguments: a minute of new seeds of the swarm.
-#![allow(clippy::print_stderr)] // a tool on the command line
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -13,8 +12,8 @@ use steadfast_sim::tool::replay::{self, Show};
 use steadfast_sim::tool::run::{self, Sweep};
 use steadfast_sim::tool::runs::{Runs, Seeds, scenario_named, scenarios_named};
 use steadfast_sim::tool::sweep::Setting;
-use steadfast_sim::tool::{Exit, diff, minimize, planted, range, replay_command};
-use steadfast_sim::view;
+use steadfast_sim::tool::{Exit, diff, minimize, output, planted, range, replay_command};
+use steadfast_sim::{outputln, view};
 
 /// A run allocates much and in one thread; mimalloc took a tenth off it. No run depends on where its memory lies, and how much of it a
 /// node holds is counted.
@@ -31,7 +30,7 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Run seeds: one with its events on standard output, or many.
+    /// Run one seed or many, and print a summary and the verdict.
     Run {
         #[command(flatten)]
         run: RunArgs,
@@ -43,9 +42,9 @@ enum Action {
         /// The outcome, as a line of JSON.
         #[arg(long)]
         json: bool,
-        /// Do not print the events.
-        #[arg(long)]
-        quiet: bool,
+        /// Print every event before the summary.
+        #[arg(long, conflicts_with = "json")]
+        trace: bool,
         /// Plant this bug (`canary list`).
         #[arg(long)]
         planted: Option<String>,
@@ -133,9 +132,9 @@ struct RunArgs {
     /// One seed.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Do not print the events of one seed.
-    #[arg(long)]
-    quiet: bool,
+    /// Print every event of the seed before the summary.
+    #[arg(long, requires = "seed", conflicts_with_all = ["json", "seeds"])]
+    trace: bool,
     /// Outcomes as lines of JSON.
     #[arg(long)]
     json: bool,
@@ -197,8 +196,8 @@ enum CanaryAction {
 fn main() -> ExitCode {
     let exit = match CommandLine::parse().command.unwrap_or_else(run_new_seeds) {
         Action::Run { run } => run_seeds(run),
-        Action::Replay { plan, json, quiet, planted } => {
-            let show = show(json, quiet);
+        Action::Replay { plan, json, trace, planted } => {
+            let show = show(json, trace);
             replay::read(&plan).and_then(|plan| replay::replay(&plan, planted.as_deref(), show))
         }
         Action::Minimize { which, out, patience, jobs } => shrink(&which, &out, patience, jobs),
@@ -215,7 +214,7 @@ fn main() -> ExitCode {
             .and_then(|scenario| diff::twins(scenario, range(&seeds)?, jobs)),
     };
     let exit = exit.unwrap_or_else(|text| {
-        eprintln!("{text}");
+        output::error(&text);
         Exit::Impossible
     });
     exit.into()
@@ -227,18 +226,18 @@ fn run_new_seeds() -> Action {
     run.command.expect("the command was just given")
 }
 
-fn show(json: bool, quiet: bool) -> Show {
-    match (json, quiet) {
+fn show(json: bool, trace: bool) -> Show {
+    match (json, trace) {
         (true, _) => Show::Json,
-        (false, true) => Show::Verdict,
-        (false, false) => Show::Events,
+        (false, true) => Show::Events,
+        (false, false) => Show::Verdict,
     }
 }
 
 fn run_seeds(args: RunArgs) -> Result<Exit, String> {
     if let Some(seed) = args.seed {
         let plan = scenario_named(&args.runs.scenario)?.plan(seed);
-        return replay::replay(&plan, args.planted.as_deref(), show(args.json, args.quiet));
+        return replay::replay(&plan, args.planted.as_deref(), show(args.json, args.trace));
     }
     let runs = args.runs.runs()?;
     let setting = Setting { jobs: args.runs.jobs, planted: args.planted, ..Setting::default() };
@@ -251,7 +250,6 @@ fn run_seeds(args: RunArgs) -> Result<Exit, String> {
     })
 }
 
-#[allow(clippy::print_stdout)]
 fn draw(which: &Which, out: &Path) -> Result<Exit, String> {
     let (planted, plan) = (which.planted.as_deref(), which.plan()?);
     let (report, _) = replay::timed(&plan, planted)?;
@@ -259,12 +257,11 @@ fn draw(which: &Which, out: &Path) -> Result<Exit, String> {
     let command = replay_command(&plan, planted).replace("PLAN", &file);
     let cannot = |error: std::io::Error| format!("{}: {error}", out.display());
     std::fs::write(out, view::page(&report, &command)).map_err(cannot)?;
-    println!("{} shows {plan}", out.display());
+    outputln!("{} shows {plan}", out.display());
     replay::print_violations(&report);
     Ok(replay::verdict(&report))
 }
 
-#[allow(clippy::print_stdout)]
 fn shrink(which: &Which, out: &Path, patience: u64, jobs: usize) -> Result<Exit, String> {
     let plan = which.plan()?;
     let setting = Setting { jobs, planted: which.planted.clone(), ..Setting::default() };
@@ -272,7 +269,7 @@ fn shrink(which: &Which, out: &Path, patience: u64, jobs: usize) -> Result<Exit,
     let cannot = |error: std::io::Error| format!("{}: {error}", out.display());
     std::fs::write(out, small.plan.to_text()).map_err(cannot)?;
     let outcome = &small.outcome;
-    println!(
+    outputln!(
         "{} of {} faults and {} of {} clients are left after {} runs; {} operations",
         small.plan.faults.len(),
         plan.faults.len(),
@@ -281,11 +278,11 @@ fn shrink(which: &Which, out: &Path, patience: u64, jobs: usize) -> Result<Exit,
         small.runs,
         outcome.operations()
     );
-    small.plan.faults.iter().for_each(|planned| println!("  {:4} {planned}", planned.number));
+    small.plan.faults.iter().for_each(|planned| outputln!("  {:4} {planned}", planned.number));
     for found in &outcome.violations {
-        println!("VIOLATED {}: {}", found.check, found.text);
+        outputln!("VIOLATED {}: {}", found.check, found.text);
     }
     let command = replay_command(&small.plan, which.planted.as_deref());
-    println!("{}", command.replace("PLAN", &out.display().to_string()));
+    outputln!("{}", command.replace("PLAN", &out.display().to_string()));
     Ok(Exit::Violated)
 }

@@ -5,8 +5,10 @@
 //! part in each. Objects whose value depends on time (deadlines, scripts) are left to the witness. It must accept all that the witness
 //! accepts. A search that grows too large is given up and says so: that is no verdict.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
+
+use fixedbitset::FixedBitSet;
 
 use crate::check::Violation;
 use crate::history::{ConnectionId, Operation, Outcome, Request};
@@ -330,20 +332,21 @@ fn add(state: &mut State, key: &[u8], by: Option<i64>) -> Value {
 
 // ---- the search ------------------------------------------------------------------------------------------------------
 
-/// Which steps have happened. Most have happened in the order of their invocation, so that few are named.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// The steps that a partial order contains.
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct Happened {
-    /// All answered ones before this one have.
+    /// The length of the prefix of `Steps::answered` that has happened completely. Searches for open steps start here.
     all_before: usize,
-    /// Those behind it that have, and those of unknown outcome.
-    others: BTreeSet<usize>,
+    /// Indexes into `Steps::all`.
+    steps: FixedBitSet,
 }
 
-/// A way so far: which steps have happened, what the state is then, and which step is to be tried next.
+/// A partial order: its steps, the state after them, and the steps that have not been tried as the next one.
 struct Way {
     happened: Happened,
     state: State,
-    next: usize,
+    /// Computed on the first visit.
+    untried: Option<std::vec::IntoIter<usize>>,
 }
 
 /// What the search came to.
@@ -372,7 +375,7 @@ impl<'a> Steps<'a> {
     fn open<'b>(&'b self, happened: &'b Happened) -> impl Iterator<Item = (usize, &'a Step)> + 'b {
         let rest = self.answered.get(happened.all_before..).unwrap_or_default();
         rest.iter()
-            .filter(|at| !happened.others.contains(at))
+            .filter(|at| !happened.steps.contains(**at))
             .filter_map(|at| Some((*at, self.all.get(*at)?)))
     }
 
@@ -398,7 +401,7 @@ impl<'a> Steps<'a> {
         }
         let mut found: Vec<usize> = first.values().copied().collect();
         found.sort_unstable();
-        let unknown = self.unknown.iter().filter(|at| !happened.others.contains(at));
+        let unknown = self.unknown.iter().filter(|at| !happened.steps.contains(**at));
         let unknown = unknown.filter_map(|at| Some((*at, self.all.get(*at)?)));
         let unknown = unknown.take_while(|(_, step)| step.invoked <= by);
         let is_next = |(at, step): &(usize, &Step)| {
@@ -410,9 +413,9 @@ impl<'a> Steps<'a> {
 
     fn with(&self, happened: &Happened, at: usize) -> Happened {
         let mut happened = happened.clone();
-        happened.others.insert(at);
+        happened.steps.insert(at);
         while let Some(next) = self.answered.get(happened.all_before)
-            && happened.others.remove(next)
+            && happened.steps.contains(*next)
         {
             happened.all_before += 1;
         }
@@ -422,23 +425,24 @@ impl<'a> Steps<'a> {
 
 fn search(all: &[Step]) -> Search {
     let steps = Steps::of(all);
-    let mut seen: BTreeSet<(Happened, State)> = BTreeSet::new();
-    let start = Happened { all_before: 0, others: BTreeSet::new() };
-    let mut ways = vec![Way { happened: start, state: State::new(), next: 0 }];
+    // Never iterated, so the hash order does not affect the verdict.
+    let mut seen: HashSet<(Happened, State)> = HashSet::new();
+    let start = Happened { all_before: 0, steps: FixedBitSet::with_capacity(all.len()) };
+    let mut ways = vec![Way { happened: start, state: State::new(), untried: None }];
     let mut furthest: (usize, Option<usize>) = (0, None);
     while let Some(way) = ways.last_mut() {
         let Some((due, by)) = steps.due(&way.happened) else { return Search::Order };
-        let length = way.happened.all_before + way.happened.others.len();
+        let length = way.happened.steps.count_ones(..);
         if length >= furthest.0 {
             furthest = (length, Some(due));
         }
-        let candidates = steps.candidates(&way.happened, by.returned);
-        let Some((at, step)) = candidates.get(way.next).and_then(|at| Some((*at, all.get(*at)?)))
-        else {
+        let untried = way
+            .untried
+            .get_or_insert_with(|| steps.candidates(&way.happened, by.returned).into_iter());
+        let Some((at, step)) = untried.next().and_then(|at| Some((at, all.get(at)?))) else {
             ways.pop();
             continue;
         };
-        way.next += 1;
         let mut state = way.state.clone();
         let replies: Vec<Value> = step.calls.iter().map(|call| run(&mut state, call)).collect();
         let reply = if step.transaction {
@@ -454,7 +458,7 @@ fn search(all: &[Step]) -> Search {
         }
         let happened = steps.with(&way.happened, at);
         if seen.insert((happened.clone(), state.clone())) {
-            ways.push(Way { happened, state, next: 0 });
+            ways.push(Way { happened, state, untried: None });
         }
     }
     let stuck = furthest.1.and_then(|at| all.get(at));

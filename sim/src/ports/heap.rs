@@ -32,6 +32,7 @@ thread_local! {
         const { [const { Cell::new(Account { held: 0, peak: 0 }) }; OWNERS] };
 }
 
+#[inline]
 fn count(owner: u8, bytes: isize) {
     ACCOUNTS.with(|accounts| {
         if let Some(account) = accounts.get(usize::from(owner)) {
@@ -107,6 +108,7 @@ impl<F: Future> Future for Work<F> {
 pub struct Tagged<A>(pub A);
 
 /// The layout with a head, and the size of that.
+#[inline]
 fn with_head(layout: Layout) -> Option<(Layout, usize)> {
     let head = layout.align().max(HEAD_BYTES);
     let bytes = layout.size().checked_add(head)?;
@@ -117,6 +119,7 @@ fn with_head(layout: Layout) -> Option<(Layout, usize)> {
 ///
 /// # Safety
 /// `base` is null, or begins a piece of `head + bytes` bytes.
+#[inline]
 unsafe fn tagged(base: *mut u8, head: usize, bytes: usize) -> *mut u8 {
     if base.is_null() {
         return base;

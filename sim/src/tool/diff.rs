@@ -4,6 +4,7 @@
 use super::outcome::Outcome;
 use super::sweep::{Setting, events, one, sweep};
 use super::{Exit, progress::Progress};
+use crate::outputln;
 use crate::scenario::Scenario;
 
 /// Events shown before the first that differs.
@@ -42,12 +43,12 @@ pub fn twins(
     })?;
     failed?;
     progress.end();
-    println!("{pairs} seeds run twice, {} pairs differ", unequal.len());
+    outputln!("{pairs} seeds run twice, {} pairs differ", unequal.len());
     for plan in &unequal {
-        println!("seed {} is not the same twice:", plan.head.seed);
+        outputln!("seed {} is not the same twice:", plan.head.seed);
         let other = other_surroundings(plan.head.seed);
         let (one, other) = (events(plan, &Setting::default())?, events(plan, &other)?);
-        println!("{}", difference(&one, &other));
+        outputln!("{}", difference(&one, &other));
     }
     Ok(if unequal.is_empty() { Exit::Clean } else { Exit::Differs })
 }

@@ -12,6 +12,7 @@ use super::progress::Progress;
 use super::runs::Runs;
 use super::sweep::{Setting, sweep};
 use super::{Exit, replay_command};
+use crate::outputln;
 use crate::scenario;
 
 /// Where outcomes come from.
@@ -113,10 +114,10 @@ pub fn marks(source: &Source) -> Result<Exit, String> {
         Source::Runs(runs, jobs) => run_now(runs, *jobs, &mut tally)?,
         Source::File(path) => read(path, &mut tally)?,
     };
-    print!("{}", tally.table());
+    outputln!("{}", tally.table().trim_end());
     let missing = tally.missing_texts();
-    missing.iter().for_each(|text| println!("these seeds prove too little: {text}"));
-    failed.iter().for_each(|text| println!("{text}"));
+    missing.iter().for_each(|text| outputln!("these seeds prove too little: {text}"));
+    failed.iter().for_each(|text| outputln!("{text}"));
     Ok(if missing.is_empty() && failed.is_empty() { Exit::Clean } else { Exit::Violated })
 }
 

@@ -1,8 +1,7 @@
 //! What the command line does: one file a command, and what they share.
 //!
 //! Exit codes: 0 all promises held; 1 one did not, or a sweep proves too little; 2 two runs of a seed differ; 3 a planted bug was
-//! not found; 4 what was asked for is not possible.
-#![allow(clippy::print_stdout, clippy::print_stderr)] // a tool on the command line
+//! not found; 4 what was asked for is not possible; 141 standard output was closed early.
 
 use std::process::ExitCode;
 
@@ -15,6 +14,7 @@ mod gates;
 pub mod marks;
 pub mod minimize;
 pub mod outcome;
+pub mod output;
 pub mod planted;
 pub mod progress;
 pub mod replay;
@@ -36,6 +36,8 @@ pub enum Exit {
     NotFound = 3,
     /// What was asked for makes no sense, or can't be done.
     Impossible = 4,
+    /// The reader closed standard output. A shell reports the same status for a process that SIGPIPE has killed.
+    PipeClosed = 141,
 }
 
 impl From<Exit> for ExitCode {
@@ -51,7 +53,7 @@ impl From<Exit> for ExitCode {
 pub fn planted_named(name: &str) -> Result<&'static Entry, String> {
     if !canary::are_possible() {
         return Err("this build holds no planted bugs. Build the simulator with them: \
-                    cargo run --release -p steadfast-sim --features canaries -- canary run --all"
+                    cargo run --release --bin steadfast-sim --features canaries -- canary run --all"
             .to_owned());
     }
     canary::named(name).ok_or_else(|| format!("no planted bug is called {name}; see: canary list"))
@@ -92,5 +94,5 @@ pub fn replay_command(plan: &Plan, planted: Option<&str>) -> String {
     } else {
         "replay PLAN".to_owned()
     };
-    format!("cargo run --release -p steadfast-sim{build} -- {what}{more}")
+    format!("cargo run --release --bin steadfast-sim{build} -- {what}{more}")
 }

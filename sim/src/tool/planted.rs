@@ -8,15 +8,18 @@ use super::runs::scenario_named;
 use super::sweep::{Setting, sweep};
 use super::{Exit, planted_named};
 use crate::canary::{self, Entry, Judge};
+use crate::outputln;
 
 /// What there is to be found.
 pub fn list() -> Exit {
     for entry in canary::ALL {
         let found_by = entry.found_by.join(", ");
         let alone = if entry.alone { " alone" } else { "" };
-        println!(
+        outputln!(
             "{:24} {:76} found by {found_by}{alone} ({})",
-            entry.name, entry.story, entry.scenario
+            entry.name,
+            entry.story,
+            entry.scenario
         );
     }
     Exit::Clean
@@ -44,25 +47,27 @@ pub fn find(name: Option<&str>, jobs: usize) -> Result<Exit, String> {
         let name = entry.name;
         if let Some(Finding { outcome, check }) = found {
             let all = outcome.checks().join(", ");
-            println!(
+            outputln!(
                 "{name:24} found by {check:14} at seed {:3} of {} of {} ({all})",
-                outcome.seed, entry.budget, entry.scenario
+                outcome.seed,
+                entry.budget,
+                entry.scenario
             );
             finders.note(name, &outcome.checks());
         } else {
             missing += 1;
             let Entry { budget, scenario, story, .. } = entry;
-            println!("{name:24} NOT FOUND in {budget} seeds of {scenario}: {story}");
+            outputln!("{name:24} NOT FOUND in {budget} seeds of {scenario}: {story}");
         }
     }
     let mut idle = 0;
     if name.is_none() {
-        finders.table().iter().for_each(|line| println!("{line}"));
+        finders.table().iter().for_each(|line| outputln!("{line}"));
         let unproven = finders.unproven();
-        unproven.iter().for_each(|check| println!("{check:24} IS NEEDED BY NO PLANTED BUG"));
+        unproven.iter().for_each(|check| outputln!("{check:24} IS NEEDED BY NO PLANTED BUG"));
         idle = unproven.len();
     }
-    println!("{} of {} planted bugs found", entries.len() - missing, entries.len());
+    outputln!("{} of {} planted bugs found", entries.len() - missing, entries.len());
     Ok(if missing + idle == 0 { Exit::Clean } else { Exit::NotFound })
 }
 

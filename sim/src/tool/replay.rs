@@ -1,4 +1,4 @@
-//! One plan, run in this process: with its events on standard output, or its outcome as JSON.
+//! Runs one plan in this process and prints a summary, the events, or the outcome as JSON.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::outcome::{Outcome, TIMEOUT};
 use super::{Exit, planted_option};
+use crate::outputln;
 use crate::plan::Plan;
 use crate::world::{Report, simulate};
 
@@ -16,9 +17,9 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// What to print.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Show {
-    /// Every event, and the verdict.
+    /// Every event, the summary and the verdict.
     Events,
-    /// The verdict.
+    /// The summary and the verdict.
     Verdict,
     /// The outcome, as a line of JSON.
     Json,
@@ -46,22 +47,36 @@ pub fn replay(plan: &Plan, planted: Option<&str>, show: Show) -> Result<Exit, St
     let (report, wall) = timed(plan, planted)?;
     if show == Show::Json {
         let outcome = Outcome::of(&report, wall);
-        println!("{}", serde_json::to_string(&outcome).expect("an outcome is plain data"));
+        outputln!("{}", serde_json::to_string(&outcome).expect("an outcome is plain data"));
     } else {
         if show == Show::Events {
-            report.events.iter().for_each(|event| println!("{event}"));
+            report.events.iter().for_each(|event| outputln!("{event}"));
         }
-        println!("happened {}", report.happened.readable());
-        println!("trace {:032x}", report.hash);
-        print_violations(&report);
+        print_summary(&report);
     }
     Ok(verdict(&report))
+}
+
+/// Prints the size of the run, its violations, and the verdict as the last line. The text does not depend on real time, so two runs of
+/// one plan print the same.
+fn print_summary(report: &Report) {
+    let [answered, refused, unknown] = report.counts;
+    outputln!("{}", report.plan);
+    outputln!("simulated {:.1} s, {} events", report.simulated.as_secs_f64(), report.events.len());
+    outputln!("operations: {answered} answered, {refused} refused, {unknown} with unknown outcome");
+    outputln!("happened {}", report.happened.readable());
+    outputln!("trace {:032x}", report.hash);
+    print_violations(report);
+    match report.violations.len() {
+        0 => outputln!("PASSED: no check was violated"),
+        count => outputln!("FAILED: {count} violation(s)"),
+    }
 }
 
 /// What did not hold, a line each.
 pub fn print_violations(report: &Report) {
     for violation in &report.violations {
-        println!("VIOLATED {}: {}", violation.check, violation.text);
+        outputln!("VIOLATED {}: {}", violation.check, violation.text);
     }
 }
 
@@ -82,7 +97,7 @@ pub fn timed(plan: &Plan, planted: Option<&str>) -> Result<(Report, Duration), S
         std::thread::sleep(PATIENCE);
         let text = format!("the run did not end within {PATIENCE:?}");
         let outcome = Outcome::without_verdict(&scenario, seed, TIMEOUT, text);
-        println!("{}", serde_json::to_string(&outcome).expect("an outcome is plain data"));
+        outputln!("{}", serde_json::to_string(&outcome).expect("an outcome is plain data"));
         exit(i32::from(Exit::Violated as u8));
     });
     let began = std::time::Instant::now();

@@ -9,6 +9,7 @@ use super::runs::Runs;
 use super::sweep::{Setting, sweep};
 use super::{Exit, planted_option, replay_command};
 use crate::happened::Happened;
+use crate::outputln;
 use crate::plan::Plan;
 
 /// A sweep of so many seeds of the swarm must have met everything that can happen (`happened.rs`).
@@ -41,7 +42,7 @@ pub fn run(wanted: &Sweep) -> Result<Exit, String> {
     let swept = sweep(plans, &wanted.setting, |plan, outcome| {
         progress.step(&outcome);
         if wanted.json {
-            println!("{}", serde_json::to_string(&outcome).expect("an outcome is plain data"));
+            outputln!("{}", serde_json::to_string(&outcome).expect("an outcome is plain data"));
         }
         totals.add(plan, outcome);
         let is_over = patience.is_some_and(|patience| progress.elapsed() >= patience);
@@ -56,9 +57,9 @@ pub fn run(wanted: &Sweep) -> Result<Exit, String> {
     let is_whole = wanted.setting.planted.is_none();
     let missing = if is_whole { totals.missing() } else { Vec::new() };
     if !wanted.json {
-        println!("from seed {first}: {}", progress.line());
+        outputln!("from seed {first}: {}", progress.line());
         totals.print(wanted.setting.planted.as_deref());
-        missing.iter().for_each(|text| println!("this sweep proves too little: {text}"));
+        missing.iter().for_each(|text| outputln!("this sweep proves too little: {text}"));
     }
     let clean = totals.failed.is_empty() && missing.is_empty();
     Ok(if clean { Exit::Clean } else { Exit::Violated })
@@ -101,7 +102,7 @@ impl Totals {
     }
 
     fn print(&self, planted: Option<&str>) {
-        println!(
+        outputln!(
             "{} seeds run, {} failed; {} operations, at least {} in a seed; {} events",
             self.seeds,
             self.failed.len(),
@@ -109,9 +110,9 @@ impl Totals {
             self.least_operations.unwrap_or(0),
             self.events
         );
-        println!("{}", self.happened.readable());
+        outputln!("{}", self.happened.readable());
         for (plan, outcome) in &self.failed {
-            println!("{}: {}", outcome.failure(), replay_command(plan, planted));
+            outputln!("{}: {}", outcome.failure(), replay_command(plan, planted));
         }
     }
 

@@ -81,7 +81,7 @@ pub fn events(plan: &Plan, setting: &Setting) -> Result<String, String> {
 
 fn start(plan: &Plan, setting: &Setting, json: bool) -> io::Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["replay", "-"]).args(json.then_some("--json"));
+    command.args(["replay", "-"]).arg(if json { "--json" } else { "--trace" });
     command.args(setting.planted.iter().flat_map(|name| ["--planted", name.as_str()]));
     command.envs(setting.surroundings.iter().map(|(name, value)| (name, value)));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());

@@ -148,7 +148,7 @@ fn names(scene: &Scene<'_>) -> String {
 mod tests {
     use super::*;
 
-    const COMMAND: &str = "cargo run --release -p steadfast-sim -- replay a<b.plan";
+    const COMMAND: &str = "cargo run --release --bin steadfast-sim -- replay a<b.plan";
 
     /// The page says what was broken and by what, has each lane, stays itself, and lets nothing of the run out of its place.
     #[test]

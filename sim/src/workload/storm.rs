@@ -21,7 +21,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const UNREAD: usize = 50;
 /// The first visitors of a storm ask for so much, and take nothing of it.
 pub const GREEDY: u64 = 2;
-const GREEDY_COMMANDS: usize = 1000;
+/// Enough to exceed the memory checker's limit if a node buffers all replies (injected bug `output-unbounded`). The node runs every
+/// one of these commands, so a larger number slows the simulator down.
+const GREEDY_COMMANDS: usize = 200;
 /// The part of a command that is all some visitors send.
 const PART: &[u8] = b"*2\r\n$3\r\nGET\r\n$100\r\nregist";
 
@@ -54,7 +56,7 @@ impl Storm {
         let mut bytes = Vec::new();
         match draws.below(5) {
             _ if visitor < GREEDY => {
-                // Some tens of thousands of bytes each, which the node knows without asking anybody.
+                // Each reply has about 200 kB and needs no other node.
                 let command = argv([b"COMMAND", b"DOCS"]);
                 (0..GREEDY_COMMANDS).for_each(|_| encode_command(&mut bytes, &command));
             }
