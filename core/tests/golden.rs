@@ -1,7 +1,7 @@
 //! Runs every golden script. Each command goes through the log of two machines: one answers, the other applies
 //! silently; their digests are compared after every entry. Commands that only read are read from both, too. After
 //! each block the second machine is replaced by one restored from the first one's snapshot.
-//! `UPDATE_GOLDENFILES=1 cargo test -p steadfast-core --test golden` writes the replies; read them before they land.
+//! `UPDATE_GOLDENFILES=1 cargo test --test golden` writes the replies; read them before they land.
 //!
 //! `> COMMAND word…` runs a command, `name: > …` on another connection; `advance N` moves log time by N ms. A word `@x.lua`
 //! is the file of that name in `scripts/scripting`, `#x.lua` its SHA-1. Messages stand where they are delivered, in front of a command's
@@ -12,14 +12,14 @@ mod world;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::process::ExitCode;
 
 use goldenscript::{Command, Context, Runner};
+use libtest_mimic::{Arguments, Trial};
 use script::{Answer, is_random, is_unordered, scripts, split, unroll};
 use steadfast_core::access::DATABASES;
 use steadfast_core::commands::resolve;
 use steadfast_core::entry::{Watched, encode_tick, push_command, push_transaction};
-use steadfast_core::error::ReplyError;
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, WatchOutcome};
 use steadfast_core::pubsub::Subscriber;
 use steadfast_core::reply::Reply;
@@ -297,29 +297,16 @@ impl Runner for Golden {
     }
 }
 
-/// Every script answers what it says.
-#[test]
-fn scripts_answer_what_they_say() {
-    let mut failed = Vec::new();
-    for path in scripts() {
-        let run = catch_unwind(AssertUnwindSafe(|| goldenscript::run(&mut Golden::new(), &path)));
-        match run {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => failed.push(format!("{}: {error}", path.display())),
-            Err(_) => failed.push(format!("{}: see above", path.display())),
-        }
-    }
-    assert!(failed.is_empty(), "{}", failed.join("\n"));
-}
-
-/// The errors that only the gateway makes are spelled as the core's are.
-#[test]
-fn error_texts_have_a_code() {
-    for error in
-        [ReplyError::SYNTAX, ReplyError::WRONG_TYPE, ReplyError::NO_SCRIPT, ReplyError::NO_SUCH_KEY]
-    {
-        let first =
-            error.text().split(|byte| *byte == b' ').next().expect("split answers one at least");
-        assert!(first.iter().all(u8::is_ascii_uppercase));
-    }
+/// Runs one test per script, named like `string/append`.
+fn main() -> ExitCode {
+    let trials = scripts().into_iter().map(|path| {
+        let name = path
+            .strip_prefix(script::root())
+            .expect("scripts are below the root")
+            .with_extension("");
+        Trial::test(name.display().to_string(), move || {
+            Ok(goldenscript::run(&mut Golden::new(), &path)?)
+        })
+    });
+    libtest_mimic::run(&Arguments::from_args(), trials.collect()).exit_code()
 }

@@ -1,4 +1,4 @@
-//! libFuzzer's way into `steadfast_fuzz::entry_decode`: `cargo fuzz run -s none --features libfuzzer entry_decode`.
+//! The libFuzzer entry point for `steadfast_fuzz::entry_decode`. Run it with `FUZZ_TARGETS=entry_decode .ci/full fuzz`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| steadfast_fuzz::entry_decode(input));

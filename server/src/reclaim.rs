@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::shell::{SharedShell, Shell};
 
-/// So much is freed at a time, in keys: well below a millisecond (`tests/real/turns.py`).
+/// So much is freed at a time, in keys: well below a millisecond (`server/bench/event_loop_stalls.py`).
 pub(crate) const KEYS_AT_ONCE: usize = 2048;
 /// Rest between two steps.
 const REST: Duration = Duration::from_millis(1);

@@ -6,11 +6,10 @@ use std::env;
 use std::error::Error;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command as Process, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::script::Answer;
@@ -22,13 +21,22 @@ const FLAGS: [&str; 8] =
 /// What Redis has not answered by then waits.
 const SOON: Duration = Duration::from_millis(100);
 
-static STARTING: Mutex<()> = Mutex::new(());
+/// Returns a free TCP port, and a UDP socket with the same number that reserves the port. Every test harness in this workspace skips
+/// ports that are reserved in this way, so tests in different processes never pick the same one.
+fn reserve_port() -> (u16, UdpSocket) {
+    let reserve = |port| {
+        let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+        TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err().then_some((port, reservation))
+    };
+    (10_000..30_000).find_map(reserve).expect("loopback has a free port")
+}
 
 /// A Redis that ends with the test.
 pub struct Redis {
     child: Child,
     port: u16,
     clock: Option<Clock>,
+    _reservation: UdpSocket,
 }
 
 /// The wall clock of a Redis that is told the time: a file with its microseconds, which `clock.c` reads in place of the system's.
@@ -66,26 +74,22 @@ impl Drop for Clock {
 }
 
 impl Redis {
-    /// The redis-server that `STEADFAST_REDIS` names; none, and a word about it, without the variable.
-    pub fn start() -> Option<Self> {
+    /// Starts the Redis 7.4 executable that `STEADFAST_REDIS` names. Panics if the variable is not set.
+    pub fn start() -> Self {
         Self::start_with("STEADFAST_REDIS", |_| None)
     }
 
-    /// The server of this release or another that a variable names, with a clock that stands still until it is set.
-    pub fn start_of(variable: &str) -> Option<Self> {
+    /// Starts the executable that the environment variable names, with a clock that only `set_clock` advances. Panics if the variable
+    /// is not set.
+    pub fn start_of(variable: &str) -> Self {
         Self::start_with(variable, |port| Some(Clock::new(port)))
     }
 
-    fn start_with(variable: &str, clock: impl FnOnce(u16) -> Option<Clock>) -> Option<Self> {
-        let Ok(path) = env::var(variable) else {
-            eprintln!("{variable} is not set: nothing to compare with");
-            return None;
-        };
-        // Until this one listens, another test could be given the same port.
-        let starting = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
-        let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback has a free port");
-        let port = free.local_addr().expect("it is bound").port();
-        drop(free);
+    fn start_with(variable: &str, clock: impl FnOnce(u16) -> Option<Clock>) -> Self {
+        let path = env::var_os(variable).unwrap_or_else(|| {
+            panic!("{variable} is not set; run this test with .ci/test, which installs the server")
+        });
+        let (port, reservation) = reserve_port();
         let (mut server, clock) = (Process::new(path), clock(port));
         if let Some(clock) = &clock {
             server.env("LD_PRELOAD", clock.folder.join("clock.so"));
@@ -100,10 +104,9 @@ impl Redis {
             .stdout(Stdio::null())
             .spawn()
             .expect("the variable names a server");
-        let mut redis = Self { child, port, clock };
+        let mut redis = Self { child, port, clock, _reservation: reservation };
         redis.connect();
-        drop(starting);
-        Some(redis)
+        redis
     }
 
     /// Sets the clock that this Redis was started with.

@@ -1,6 +1,6 @@
 //! `steadfast cli`, which is `redis-cli` as well: what people type and scripts run against Redis must not notice that it is another
-//! program. So texts, exit codes and even oddities are those of redis-cli 7.0 (`server/tests/real/redis_cli.py` compares them and lists
-//! what differs). It is a client like any other: nothing here knows more of a server than the protocol tells.
+//! program. So texts, exit codes and even oddities are those of redis-cli 7.0 (`server/tests/real/test_redis_cli.py` compares them and
+//! lists what differs). It is a client like any other: nothing here knows more of a server than the protocol tells.
 //!
 //! `options` reads the command line, `session` is a connection with what redis-cli remembers of it, `answer` and `print` are what comes
 //! back. Without a command there is a `prompt`; `keyspace`, `latency`, `stat`, `dump`, `pipe` and `lru_test` are what redis-cli does

@@ -1,12 +1,12 @@
-//! ACL: users, what they may do, and what becomes of their connections. Replies are those of Redis, and a real one holds the same
-//! conversations (see `handshake`), but where 7.4 answers otherwise than 7.0: it shows `sanitize-payload`, and has other words behind
-//! NOPERM.
+//! ACL: users, their permissions, and the effect of changes on open connections. The expected replies are those of Redis 7.4.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use crate::handshake::{Line, on_both, show};
+use crate::handshake::{Line, show};
 use crate::harness::{Client, Node, TempDir, refusal, said, wait_for};
+use crate::reference::{Server, test_on_node_and_redis};
 use crate::three_nodes::Cluster;
 
 fn ask(client: &mut Client, line: &str) -> String {
@@ -34,8 +34,7 @@ const NO_COMMAND: &str = "-NOPERM …";
 const HASH: &str = "5e884898da28047151d0e56f8dc6292773603d0d6aabbdd62a11ef721d1542d8"; // of `password`
 
 /// Rules, and how the user is shown that they make.
-#[test]
-fn rules_are_shown_as_redis_shows_them() {
+fn rules_are_shown_as_redis_shows_them(server: Server) {
     let password = format!("on #{HASH} resetchannels -@all");
     let shown = [
         ("", "off resetchannels -@all"),
@@ -61,7 +60,7 @@ fn rules_are_shown_as_redis_shows_them() {
         ),
         ("(+get ~a) clearselectors", "off resetchannels -@all"),
     ];
-    on_both("", |connect| {
+    server.run("", |connect| {
         let mut client = connect();
         for (rules, expected) in shown {
             let line = format!("ACL SETUSER bob {rules}");
@@ -118,8 +117,7 @@ const REFUSED: &[Line] = &[
 ];
 
 /// What is no rule is refused in Redis's words, and nothing of the line holds.
-#[test]
-fn wrong_rules_are_refused() {
+fn wrong_rules_are_refused(server: Server) {
     let unknown = "Unknown command or category name in ACL";
     let refused = [
         ("+nope", unknown),
@@ -138,7 +136,7 @@ fn wrong_rules_are_refused() {
             "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters",
         ),
     ];
-    on_both("", |connect| {
+    server.run("", |connect| {
         let mut client = connect();
         for (rule, why) in refused {
             let reply = format!("-ERR Error in ACL SETUSER modifier '{rule}': {why}");
@@ -150,44 +148,45 @@ fn wrong_rules_are_refused() {
     });
 }
 
-/// Each category has the commands that it has in Redis, of those that are here.
-#[test]
-fn categories_are_those_of_redis() {
-    let all = |client: &mut Client, line: &str| {
-        let names = ask(client, line);
-        let names = names.trim_start_matches('[').trim_end_matches(']');
-        names.split(' ').map(str::to_owned).collect::<Vec<String>>()
-    };
-    let seen = std::cell::RefCell::new(Vec::new());
-    on_both("", |connect| {
+/// Returns the ACL categories of every command of a server.
+fn categories_by_command(server: Server) -> BTreeMap<String, BTreeSet<String>> {
+    server.run("", |connect| {
         let mut client = connect();
-        let known = all(&mut client, "COMMAND LIST");
-        let mut found = Vec::new();
-        for category in all(&mut client, "ACL CAT") {
-            for name in all(&mut client, &format!("ACL CAT {category}")) {
-                found.push((name, category.clone()));
+        let mut list = |line: &str| {
+            let names = ask(&mut client, line);
+            names.trim_matches(['[', ']']).split_whitespace().map(str::to_owned).collect::<Vec<_>>()
+        };
+        let mut commands: BTreeMap<_, _> =
+            list("COMMAND LIST").into_iter().map(|name| (name, BTreeSet::new())).collect();
+        for category in list("ACL CAT") {
+            for name in list(&format!("ACL CAT {category}")) {
+                commands.entry(name).or_default().insert(category.clone());
             }
         }
-        seen.borrow_mut().push((known, found));
-    });
-    let seen = seen.into_inner();
-    let [(ours, here), rest @ ..] = seen.as_slice() else { panic!("there is one at least") };
-    assert!(here.contains(&("get".to_owned(), "read".to_owned())));
-    for (theirs, there) in rest {
-        let both = |name: &String| ours.contains(name) && theirs.contains(name);
-        let differing = |one: &[(String, String)], other: &[(String, String)]| {
-            one.iter().filter(|it| both(&it.0) && !other.contains(it)).cloned().collect::<Vec<_>>()
-        };
-        let (mut more, less) = (differing(here, there), differing(there, here));
-        more.retain(|(name, category)| (&**name, &**category) != ("wait", "blocking")); // since 7.2
-        assert_eq!((more, less), (Vec::new(), Vec::new()), "only here, and only there");
-    }
+        commands
+    })
+}
+
+#[test]
+fn get_is_in_the_read_category() {
+    assert!(categories_by_command(Server::Node)["get"].contains("read"));
+}
+
+#[test]
+#[ignore = "needs a real Redis"]
+fn command_categories_match_redis() {
+    let (ours, theirs) =
+        (categories_by_command(Server::Node), categories_by_command(Server::Redis));
+    let common: Vec<_> =
+        ours.iter().filter_map(|(name, own)| Some((name, own, theirs.get(name)?))).collect();
+    assert!(common.len() > 300, "only {} commands were compared", common.len());
+    let differing: Vec<_> = common.iter().filter(|(_, ours, theirs)| ours != theirs).collect();
+    assert!(differing.is_empty(), "command, our categories, those of Redis: {differing:#?}");
 }
 
 /// Who somebody is, what that allows, and what is told of it.
-#[test]
-fn users_log_in() {
-    on_both("", |connect| {
+fn users_log_in(server: Server) {
+    server.run("", |connect| {
         let (mut admin, mut client) = (connect(), connect());
         agree(
             &mut admin,
@@ -259,9 +258,8 @@ fn users_log_in() {
 }
 
 /// With a password of the node `default` needs it; what ACL SETUSER gives beside it counts as well, here.
-#[test]
-fn default_has_the_password_of_the_node() {
-    on_both("password", |connect| {
+fn default_has_the_password_of_the_node(server: Server) {
+    server.run("password", |connect| {
         let mut client = connect();
         agree(
             &mut client,
@@ -280,9 +278,8 @@ fn default_has_the_password_of_the_node() {
 }
 
 /// Connections end with their users, and with what they listen to; whoever deletes itself is answered first.
-#[test]
-fn connections_end_with_their_users() {
-    on_both("", |connect| {
+fn connections_end_with_their_users(server: Server) {
+    server.run("", |connect| {
         let mut admin = connect();
         let mut login = |rules: &str| {
             let line = format!("ACL SETUSER bob on nopass ~* +@all {rules}");
@@ -537,3 +534,11 @@ fn an_early_password_opens_what_it_may() {
     enter("AUTH ops pw");
     assert!(has_ended(&mut early));
 }
+
+test_on_node_and_redis!(
+    rules_are_shown_as_redis_shows_them,
+    wrong_rules_are_refused,
+    users_log_in,
+    default_has_the_password_of_the_node,
+    connections_end_with_their_users,
+);

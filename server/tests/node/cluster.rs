@@ -4,21 +4,30 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::Instant;
 
 use steadfast_core::reply::Reply;
 
-use crate::harness::{Client, Node, rounds, wait_for};
+use crate::harness::{Client, Node, wait_for};
 use crate::three_nodes::{Cluster, count};
+
+#[test]
+fn clients_of_survivors_see_no_error_when_the_leader_dies() {
+    kill_leader_under_load(2);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_clients_of_survivors_see_no_error_when_the_leader_dies() {
+    kill_leader_under_load(20);
+}
 
 /// The leader is killed again and again under load: clients of the surviving nodes get no error, and every counter ends
 /// at exactly the number of acknowledged increments (for those of killed nodes: up to the unknown ones more).
-#[test]
-fn clients_of_survivors_see_no_error_when_the_leader_dies() {
+fn kill_leader_under_load(rounds: u32) {
     let mut cluster =
         Cluster::start(&["--snapshot-log-bytes", "1048576", "--segment-bytes", "262144"]);
     cluster.nodes.iter().for_each(|node| drop(node.client()));
-    for round in 0..rounds(2, 20) {
+    for round in 0..rounds {
         let leader = cluster.leader();
         let stop = AtomicBool::new(false);
         let acknowledged: Vec<AtomicU64> = (0..3).map(|_| AtomicU64::new(0)).collect();
@@ -40,16 +49,11 @@ fn clients_of_survivors_see_no_error_when_the_leader_dies() {
             let sum = || acknowledged.iter().map(|a| a.load(Ordering::Relaxed)).collect::<Vec<_>>();
             wait_for("clients of all nodes write", || sum().iter().all(|a| *a >= 50).then_some(()));
             cluster.nodes[leader].signal("KILL");
-            let killed = Instant::now();
             let before = sum();
             let grown = |at: usize, by: u64| sum()[at] >= before[at] + by;
             wait_for("survivors go on", || {
                 (0..3).all(|at| at == leader || grown(at, 2)).then_some(())
             });
-            println!(
-                "round {round}: writes answered again {} ms after the kill",
-                killed.elapsed().as_millis()
-            );
             wait_for("survivors write on", || {
                 (0..3).all(|at| at == leader || grown(at, 50)).then_some(())
             });

@@ -5,7 +5,7 @@ use std::thread;
 
 use steadfast_core::reply::Reply;
 
-use crate::harness::{Node, TempDir, rounds, steadfast, wait_for};
+use crate::harness::{Node, TempDir, steadfast, wait_for};
 
 const WRITERS: usize = 4;
 
@@ -26,15 +26,25 @@ fn write_until_killed(node: &Node, writer: usize, from: u64, total: &AtomicU64) 
     }
 }
 
-/// Every acknowledged SET is found and every counter stands between acknowledged and sent, after each of many kills.
 #[test]
 fn acknowledged_writes_survive_kill() {
+    kill_node_under_load(5);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_acknowledged_writes_survive_kill() {
+    kill_node_under_load(50);
+}
+
+/// Every acknowledged SET is found and every counter stands between acknowledged and sent, after each of many kills.
+fn kill_node_under_load(rounds: u32) {
     let dir = TempDir::new();
     // Small segments and snapshots, so that kills fall into rolls and compactions too.
     let mut node =
         Node::start(dir.path(), &["--segment-bytes", "65536", "--snapshot-log-bytes", "262144"]);
     let mut acknowledged = [0_u64; WRITERS];
-    for round in 0..rounds(5, 50) {
+    for round in 0..rounds {
         let total = AtomicU64::new(0);
         let enough = 200 + u64::from(round) * 37 % 400;
         thread::scope(|scope| {

@@ -1,54 +1,16 @@
-//! What clients say before they work: HELLO, AUTH, CLIENT, RESET, SELECT, and transactions around them. Replies are Redis's:
-//! with `STEADFAST_REDIS=/path/to/redis-server` (7.0.15) a real one holds the same conversations.
+//! Connection commands: HELLO, AUTH, CLIENT, RESET and SELECT, also inside transactions. The expected replies are those of Redis 7.4.
 
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use steadfast_core::reply::Reply;
 use steadfast_server::commands::FAMILIES;
 
-use crate::harness::{Client, Node, TempDir, free_port, wait_for};
+use crate::harness::{Client, Node, TempDir};
+use crate::reference::{Server, test_on_node_and_redis};
 
 /// A line of a conversation and its answer; `…` at an answer's end stands for the rest of it. Blanks part words, tabs don't.
 pub(crate) type Line = (&'static str, &'static str);
-
-/// A Redis that ends with the test.
-struct Redis(Child);
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Runs `check` against a node, and against Redis if there is one.
-pub(crate) fn on_both(password: &str, check: impl Fn(&dyn Fn() -> Client)) {
-    let dir = TempDir::new();
-    let node = Node::start(dir.path(), &["--requirepass", password]);
-    let ready = |port| {
-        wait_for("it serves", || {
-            let mut client = Client::connect(port).ok()?;
-            let reply = show(&client.call(&["PING"]).ok()?);
-            (reply == "+PONG" || reply.starts_with("-NOAUTH")).then_some(())
-        });
-    };
-    let clients = |port| move || Client::connect(port).expect("it serves");
-    ready(node.port);
-    check(&clients(node.port));
-    let Ok(path) = std::env::var("STEADFAST_REDIS") else { return };
-    let port = free_port();
-    let child = Command::new(path)
-        .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
-        .args(["--requirepass", password])
-        .current_dir(dir.path())
-        .stdout(Stdio::null())
-        .spawn();
-    let _redis = Redis(child.expect("STEADFAST_REDIS names a redis-server"));
-    ready(port);
-    check(&clients(port));
-}
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
@@ -106,9 +68,8 @@ const BAD_NAME: &str = "-ERR Client names cannot contain spaces, newlines or spe
 const NO_INTEGER: &str = "-ERR value is not an integer or out of range";
 
 /// HELLO without a password: versions, options, and what a refused HELLO leaves as it was.
-#[test]
-fn hello() {
-    on_both("", |connect| {
+fn hello(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         hold(
             &mut client,
@@ -142,9 +103,8 @@ fn hello() {
 }
 
 /// The null of each protocol, byte by byte.
-#[test]
-fn protocols_have_their_nulls() {
-    on_both("", |connect| {
+fn protocols_have_their_nulls(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         for (version, null) in [("3", "_\r\n"), ("2", "$-1\r\n"), ("3", "_\r\n")] {
             hold(&mut client, &[(["HELLO 2", "HELLO 3"][usize::from(version == "3")], "…")]);
@@ -156,9 +116,8 @@ fn protocols_have_their_nulls() {
 }
 
 /// AUTH where no password is set, and with arguments that do not fit.
-#[test]
-fn auth_without_a_password() {
-    on_both("", |connect| {
+fn auth_without_a_password(server: Server) {
+    server.run("", |connect| {
         let none = "-ERR AUTH <password> called without any password configured for the default user. Are you sure your \
                     configuration is correct?";
         hold(
@@ -176,9 +135,8 @@ fn auth_without_a_password() {
 }
 
 /// With a password: what may be said before it, what lets in, and what does not.
-#[test]
-fn auth_with_a_password() {
-    on_both("secret", |connect| {
+fn auth_with_a_password(server: Server) {
+    server.run("secret", |connect| {
         hold(
             &mut connect(),
             &[
@@ -229,9 +187,8 @@ fn auth_with_a_password() {
 }
 
 /// Names and ids of connections.
-#[test]
-fn client_names() {
-    on_both("", |connect| {
+fn client_names(server: Server) {
+    server.run("", |connect| {
         let (mut one, mut other) = (connect(), connect());
         let id = |client: &mut Client| match client.call(&["CLIENT", "ID"]) {
             Ok(Reply::Int(id)) => id,
@@ -262,9 +219,8 @@ fn client_names() {
 }
 
 /// CLIENT INFO and LIST: the fields that clients read, of the right connections.
-#[test]
-fn client_info_and_list() {
-    on_both("", |connect| {
+fn client_info_and_list(server: Server) {
+    server.run("", |connect| {
         let (mut one, mut other) = (connect(), connect());
         hold(&mut other, &[("CLIENT SETNAME other", "+OK"), ("SELECT 3", "+OK"), ("MULTI", "+OK")]);
         hold(&mut other, &[("GET a", "+QUEUED")]);
@@ -337,9 +293,8 @@ fn client_info_and_list() {
 }
 
 /// CLIENT NO-EVICT is taken, and has nothing to do here.
-#[test]
-fn client_no_evict() {
-    on_both("", |connect| {
+fn client_no_evict(server: Server) {
+    server.run("", |connect| {
         hold(
             &mut connect(),
             &[
@@ -393,9 +348,8 @@ fn client_setinfo() {
 }
 
 /// CLIENT REPLY: what is answered and what is not, byte by byte. What a subscriber is told is no answer, and RESET speaks again.
-#[test]
-fn client_reply() {
-    on_both("", |connect| {
+fn client_reply(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         let said = "CLIENT REPLY SKIP|PING a|PING b|CLIENT REPLY OFF|PING c|SUBSCRIBE z|CLIENT REPLY SKIP|UNSUBSCRIBE z|SET k v|GET k|\
                     NOSUCH|CLIENT REPLY ON|GET k|CLIENT REPLY SKIP|CLIENT REPLY ON|CLIENT REPLY SKIP|CLIENT REPLY SKIP|PING d|PING e|\
@@ -410,9 +364,8 @@ fn client_reply() {
 }
 
 /// What CLIENT KILL and PAUSE, WAIT and SAVE refuse, and what a server alone answers to WAIT.
-#[test]
-fn refusals_about_clients_and_disks() {
-    on_both("", |connect| {
+fn refusals_about_clients_and_disks(server: Server) {
+    server.run("", |connect| {
         let bad_id = "-ERR client-id should be greater than 0";
         let bad_timeout = "-ERR timeout is not an integer or out of range";
         hold(
@@ -462,9 +415,8 @@ fn refusals_about_clients_and_disks() {
 }
 
 /// RESET makes a connection new: database, name, protocol and transaction are gone.
-#[test]
-fn reset() {
-    on_both("", |connect| {
+fn reset(server: Server) {
+    server.run("", |connect| {
         hold(
             &mut connect(),
             &[
@@ -489,9 +441,8 @@ fn reset() {
 }
 
 /// Commands of the connection inside transactions, and databases that there are not.
-#[test]
-fn transactions_and_databases() {
-    on_both("", |connect| {
+fn transactions_and_databases(server: Server) {
+    server.run("", |connect| {
         let range = "-ERR value is out of range, value must between -2147483648 and 2147483647";
         hold(
             &mut connect(),
@@ -534,9 +485,8 @@ fn transactions_and_databases() {
 }
 
 /// COMMAND tells about commands in Redis's shapes.
-#[test]
-fn command() {
-    on_both("", |connect| {
+fn command(server: Server) {
+    server.run("", |connect| {
         hold(
             &mut connect(),
             &[
@@ -565,9 +515,8 @@ fn command() {
 }
 
 /// COMMAND DOCS tells of a container's subcommands, by their whole names: redis-cli hints by it.
-#[test]
-fn subcommands_are_documented() {
-    on_both("", |connect| {
+fn subcommands_are_documented(server: Server) {
+    server.run("", |connect| {
         let docs = connect().call(&["COMMAND", "DOCS", "object"]).expect("the connection holds");
         let Reply::Array(docs) = docs else { panic!("it answers an array: {docs:?}") };
         let Some(Reply::Array(about)) = docs.get(1) else { panic!("it knows OBJECT: {docs:?}") };
@@ -579,9 +528,8 @@ fn subcommands_are_documented() {
 }
 
 /// COMMAND COUNT tells how many COMMAND describes.
-#[test]
-fn command_count() {
-    on_both("", |connect| {
+fn command_count(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         let mut ask = |line: &[&str]| client.call(line).expect("the connection holds");
         let Reply::Array(entries) = ask(&["COMMAND"]) else { panic!("COMMAND answers an array") };
@@ -591,9 +539,8 @@ fn command_count() {
 }
 
 /// COMMAND INFO: arity, flags, key positions and ACL categories, of the commands where nothing is meant to differ.
-#[test]
-fn command_info() {
-    on_both("", |connect| {
+fn command_info(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         for (name, expected) in [
             ("get", ":2 fast readonly :1 :1 :1 @fast @read @string"),
@@ -644,9 +591,8 @@ fn command_info() {
 }
 
 /// COMMAND INFO: where keys are, for clients that find a command's node by them, also those of subcommands.
-#[test]
-fn command_info_of_keys() {
-    on_both("", |connect| {
+fn command_info_of_keys(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         let mut entry = |name: &str| -> Vec<Reply<'static>> {
             let reply = client.call(&["COMMAND", "INFO", name]).expect("the connection holds");
@@ -686,9 +632,8 @@ fn command_info_of_keys() {
 }
 
 /// COMMAND LIST, whole and by its filters; subcommands are in it.
-#[test]
-fn command_list() {
-    on_both("", |connect| {
+fn command_list(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         let mut listed = |line: &str| {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
@@ -774,3 +719,23 @@ fn every_own_command_is_talked_to() {
     let missing: Vec<&str> = specs.map(|spec| spec.name).filter(|name| !is_said(name)).collect();
     assert!(missing.is_empty(), "commands that no conversation has: {missing:?}");
 }
+
+test_on_node_and_redis!(
+    hello,
+    protocols_have_their_nulls,
+    auth_without_a_password,
+    auth_with_a_password,
+    client_names,
+    client_info_and_list,
+    client_no_evict,
+    client_reply,
+    refusals_about_clients_and_disks,
+    reset,
+    transactions_and_databases,
+    command,
+    subcommands_are_documented,
+    command_count,
+    command_info,
+    command_info_of_keys,
+    command_list,
+);

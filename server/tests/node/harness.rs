@@ -17,11 +17,6 @@ use tokio::net::TcpSocket;
 /// How long a condition may take before the test says that it never came true.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Rounds of a kill test: `quick` under plain `cargo test`, more if asked for.
-pub(crate) fn rounds(quick: u32, full: u32) -> u32 {
-    if std::env::var_os("STEADFAST_FULL").is_some() { full } else { quick }
-}
-
 /// Waits until `condition` answers something.
 pub(crate) fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();

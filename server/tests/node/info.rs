@@ -1,12 +1,11 @@
-//! INFO: its sections, its fields, and that its figures are true. With `STEADFAST_REDIS=/path/to/redis-server` (7.0.15) a real one is
-//! asked the same (`handshake.rs`).
+//! INFO: its sections, its fields and their values.
 
 use std::collections::BTreeMap;
 
 use steadfast_core::reply::Reply;
 
-use crate::handshake::on_both;
 use crate::harness::{Client, Node, TempDir, wait_for};
+use crate::reference::{Server, test_on_node_and_redis};
 
 /// Sections and fields of Redis 7.0.15, in order.
 const OF_REDIS: [(&str, &str); 13] = [
@@ -115,9 +114,8 @@ fn say(client: &mut Client, line: &str) {
 }
 
 /// Every section of Redis is there, in its order, with each of its fields but those for which there is a reason.
-#[test]
-fn every_field_of_redis_is_there() {
-    on_both("", |connect| {
+fn every_field_of_redis_is_there(server: Server) {
+    server.run("", |connect| {
         let sections = told(&mut connect(), &["everything"]);
         let is_ours = sections[0].1.iter().any(|(name, _)| name == "steadfast_version");
         let names = sections.iter().map(|(name, _)| &**name).filter(|name| *name != "Raft");
@@ -134,9 +132,8 @@ fn every_field_of_redis_is_there() {
 }
 
 /// What is told without asking, and by name; a section that nobody knows is none.
-#[test]
-fn sections_are_asked_for() {
-    on_both("", |connect| {
+fn sections_are_asked_for(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         let mut names = |words: &[&str]| -> Vec<String> {
             let sections = told(&mut client, words).into_iter().map(|(name, _)| name);
@@ -154,9 +151,8 @@ fn sections_are_asked_for() {
 }
 
 /// Lookups, calls, refusals and errors are counted as Redis counts them, and begin anew.
-#[test]
-fn commands_are_counted() {
-    on_both("", |connect| {
+fn commands_are_counted(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         say(&mut client, "CONFIG RESETSTAT");
         for line in [
@@ -262,3 +258,9 @@ fn figures_are_true() {
         (after["rdb_saves"] == "1" && after["rdb_changes_since_last_save"] == "0").then_some(())
     });
 }
+
+test_on_node_and_redis!(
+    every_field_of_redis_is_there,
+    sections_are_asked_for,
+    commands_are_counted,
+);

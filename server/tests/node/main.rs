@@ -1,5 +1,4 @@
-//! The product as processes: the binary itself on loopback, killed, stopped, fed with garbage. Needs nothing but Rust.
-//! `STEADFAST_ROUNDS` raises the number of kills (the full check of `.ci/run`).
+//! Tests that run the `steadfast` binary as real processes on loopback, and tests of the generated documentation and the launch script.
 
 mod acl;
 mod backups;
@@ -9,6 +8,7 @@ mod clients;
 mod cluster;
 mod discovery;
 mod disks;
+mod docs;
 mod dumps;
 mod durability;
 mod eviction;
@@ -17,6 +17,7 @@ mod handshake;
 mod harness;
 mod info;
 mod input;
+mod launchpad;
 mod leadership;
 mod limits;
 mod logs;
@@ -24,6 +25,7 @@ mod metrics;
 mod migration;
 mod pipelines;
 mod pubsub;
+mod reference;
 mod restore;
 mod settings;
 mod snapshots;

@@ -1,5 +1,5 @@
 //! A node where a Redis was before, and the way back, with files that Redis 7.0.15 has written (`tests/redis-7.0`). Running Redis
-//! servers are in `tests/real/migration.py`.
+//! servers are in `tests/real/test_migration.py`.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,10 +1,10 @@
-//! Watching a server: MONITOR, SLOWLOG, LATENCY, MEMORY and what CLIENT tells of others. Replies are Redis's: with
-//! `STEADFAST_REDIS=/path/to/redis-server` (7.0.15) a real one holds the same conversations (`handshake.rs`).
+//! MONITOR, SLOWLOG, LATENCY, MEMORY and CLIENT LIST. The expected replies are those of Redis 7.4.
 
 use steadfast_core::reply::Reply;
 
-use crate::handshake::{hold, on_both, show};
+use crate::handshake::{hold, show};
 use crate::harness::{Client, Node, TempDir, wait_for};
+use crate::reference::{Server, test_on_node_and_redis};
 
 /// What a client that monitors hears up to a PING of `marker`: without times and ports.
 fn heard(monitor: &mut Client, marker: &str) -> Vec<String> {
@@ -34,9 +34,8 @@ fn say(client: &mut Client, line: &str) {
 
 /// MONITOR shows what clients run, in order and to the letter; what scripts call behind the script; no passwords, nothing of
 /// administrators, and nothing that was refused.
-#[test]
-fn monitor() {
-    on_both("", |connect| {
+fn monitor(server: Server) {
+    server.run("", |connect| {
         let (mut monitor, mut client) = (connect(), connect());
         hold(&mut monitor, &[("MONITOR", "+OK")]);
         client.call(&["SET", "k", "a\"b\\c\n\r\t\u{7}\u{8}\u{0}é"]).expect("the connection holds");
@@ -90,9 +89,8 @@ fn monitor() {
 }
 
 /// What MONITOR shows comes behind the replies to what was sent before.
-#[test]
-fn monitor_waits_for_its_turn() {
-    on_both("", |connect| {
+fn monitor_waits_for_its_turn(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         client.send_raw(b"SET k 1\r\nMONITOR\r\n").expect("it takes requests");
         for _ in 0..2 {
@@ -102,9 +100,8 @@ fn monitor_waits_for_its_turn() {
 }
 
 /// A client that monitors touches no keys, shows as what it is, and ends that with RESET.
-#[test]
-fn monitors_end() {
-    on_both("", |connect| {
+fn monitors_end(server: Server) {
+    server.run("", |connect| {
         let (mut monitor, mut client) = (connect(), connect());
         hold(
             &mut monitor,
@@ -139,9 +136,8 @@ fn monitors_are_bounded() {
 }
 
 /// SLOWLOG: what took long, the newest first, with shortened words and without secrets.
-#[test]
-fn slowlog() {
-    on_both("", |connect| {
+fn slowlog(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         let long = "x".repeat(130);
         hold(
@@ -210,9 +206,8 @@ fn slowlog() {
 }
 
 /// LATENCY: what it says where nothing was slow, and of commands.
-#[test]
-fn latency() {
-    on_both("", |connect| {
+fn latency(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         hold(
             &mut client,
@@ -253,9 +248,8 @@ fn latency() {
 }
 
 /// A slow command is an event, with its samples, its graph and what is to be done about it.
-#[test]
-fn slow_commands_are_events() {
-    on_both("", |connect| {
+fn slow_commands_are_events(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         hold(&mut client, &[("CONFIG SET latency-monitor-threshold 1", "+OK")]);
         let script = "for i = 1, 3000000 do end";
@@ -275,9 +269,8 @@ fn slow_commands_are_events() {
 }
 
 /// MEMORY, DEBUG and LOLWUT, in the words of Redis.
-#[test]
-fn memory() {
-    on_both("", |connect| {
+fn memory(server: Server) {
+    server.run("", |connect| {
         let mut client = connect();
         hold(
             &mut client,
@@ -356,3 +349,13 @@ fn clients_have_flags_and_ages() {
     });
     assert!(old.call(&["PING"]).is_err(), "its connection has ended");
 }
+
+test_on_node_and_redis!(
+    monitor,
+    monitor_waits_for_its_turn,
+    monitors_end,
+    slowlog,
+    latency,
+    slow_commands_are_events,
+    memory,
+);

@@ -1,0 +1,389 @@
+//! The script engine against a small host: conversions, sandbox, budgets, and that nothing shows but the script.
+
+use steadfast_core::error::ReplyError;
+use steadfast_core::reply::Reply;
+use steadfast_core::script::{
+    Called, ScriptBudget, ScriptEngine, ScriptFailure, ScriptHost, sha1_hex,
+};
+use steadfast_lua::Engine;
+
+use crate::counter::Counter;
+
+/// Answers a few made-up commands.
+struct Host;
+
+impl ScriptHost for Host {
+    fn call(&mut self, argv: &[&[u8]]) -> Result<Called, ReplyError> {
+        let reply = match argv {
+            [b"echo", word] => Reply::bulk_owned(*word),
+            [b"int"] => Reply::Int(42),
+            [b"nil"] => Reply::Nil,
+            [b"ok"] => Reply::Ok,
+            [b"list"] => Reply::Array(vec![Reply::Int(1), Reply::Nil, Reply::bulk(b"x")]),
+            _ => Reply::Error(ReplyError::fixed("ERR no such command")),
+        };
+        Ok(Called { reply, instructions: 0 })
+    }
+    fn rewind(&mut self) {}
+    fn seed(&self) -> u64 {
+        7
+    }
+}
+
+const BUDGET: ScriptBudget =
+    ScriptBudget { instructions_max: 2_000_000, memory_bytes_max: 8 << 20 };
+
+fn run_in(engine: &mut Engine, body: &str) -> Result<Reply<'static>, ScriptFailure> {
+    run_within(engine, body, BUDGET)
+}
+
+fn run_within(
+    engine: &mut Engine,
+    body: &str,
+    budget: ScriptBudget,
+) -> Result<Reply<'static>, ScriptFailure> {
+    let sha = sha1_hex(body.as_bytes());
+    let sha = std::str::from_utf8(&sha).expect("hex");
+    engine.run(sha, body.as_bytes(), &[b"k1", b"k2"], &[b"a1"], budget, &mut Host)
+}
+
+fn run(body: &str) -> Result<Reply<'static>, ScriptFailure> {
+    run_in(&mut Engine::new(), body)
+}
+
+/// The text of the error that a script must end with.
+fn error_of(body: &str) -> String {
+    match run(body) {
+        Err(ScriptFailure::Error(error)) => String::from_utf8_lossy(error.text()).into_owned(),
+        other => panic!("{body}: {other:?}"),
+    }
+}
+
+/// Lua values become replies, and replies Lua values, by Redis's rules.
+#[test]
+fn conversions() {
+    let text = |text: &str| Reply::bulk_owned(text);
+    for (body, expected) in [
+        ("return 3.99", Reply::Int(3)),
+        ("return 'x'", text("x")),
+        ("return true", Reply::Int(1)),
+        ("return false", Reply::Nil),
+        ("return nil", Reply::Nil),
+        ("return {1, 2, nil, 4}", Reply::Array(vec![Reply::Int(1), Reply::Int(2)])),
+        ("return {ok = 'fine'}", Reply::Status(b"fine".to_vec().into())),
+        ("return redis.status_reply('fine')", Reply::Status(b"fine".to_vec().into())),
+        ("return redis.error_reply('MY error')", Reply::Error(ReplyError::fixed("MY error"))),
+        (
+            "return {KEYS[2], ARGV[1], #KEYS}",
+            Reply::Array(vec![text("k2"), text("a1"), Reply::Int(2)]),
+        ),
+        ("return redis.call('int') + 1", Reply::Int(43)),
+        ("return redis.call('nil') == false", Reply::Int(1)),
+        ("return redis.call('ok').ok", text("OK")),
+        ("return redis.call('echo', 7)", text("7")),
+        ("return redis.call('echo', 0.1)", text("0.1")),
+        (
+            "local l = redis.call('list') return {l[1], tostring(l[2]), l[3]}",
+            Reply::Array(vec![Reply::Int(1), text("false"), text("x")]),
+        ),
+        ("return redis.pcall('nope').err", text("ERR no such command")),
+        ("return redis.sha1hex('')", text("da39a3ee5e6b4b0d3255bfef95601890afd80709")),
+        (
+            "return {pcall(redis.call, 'nope')}",
+            Reply::Array(vec![Reply::Nil, text("ERR no such command")]),
+        ),
+    ] {
+        assert_eq!(run(body), Ok(expected), "{body}");
+    }
+}
+
+/// Errors carry the words of Redis 7: the message, the script, the line.
+#[test]
+fn error_texts() {
+    let body = "\nlocal reply = redis.call('nope')\nreturn reply";
+    let sha = String::from_utf8_lossy(&sha1_hex(body.as_bytes())).into_owned();
+    assert_eq!(error_of(body), format!("ERR no such command script: {sha}, on @user_script:2."));
+    let body = "return nosuch";
+    let sha = String::from_utf8_lossy(&sha1_hex(body.as_bytes())).into_owned();
+    assert_eq!(
+        error_of(body),
+        format!(
+            "ERR user_script:1: Script attempted to access nonexistent global variable 'nosuch' script: {sha}, on @user_script:1."
+        )
+    );
+    assert!(
+        error_of("return {")
+            .starts_with("ERR Error compiling script (new function): user_script:1:")
+    );
+    assert!(error_of("error({err = 'MINE x'})").starts_with("MINE x script: "));
+    assert!(error_of("error('plain')").contains("plain"));
+    assert!(
+        error_of("return ('a'):gsub('a', function() error({}) end)").starts_with("ERR unknown")
+    );
+    assert!(!error_of("error(function() end)").contains("0x"), "no address shows");
+}
+
+/// What a script must not reach is not there.
+#[test]
+fn sandbox() {
+    for name in
+        ["io", "debug", "package", "require", "dofile", "loadfile", "print", "newproxy", "getfenv"]
+    {
+        assert!(error_of(&format!("return {name}")).contains("nonexistent global"), "{name}");
+    }
+    assert!(error_of("x = 1").contains("readonly"));
+    assert_eq!(run("return string.dump == nil"), Ok(Reply::Int(1)));
+    assert_eq!(run("return loadstring('\\27Lua') == nil"), Ok(Reply::Int(1)));
+    assert_eq!(run("return loadstring('return 5')()"), Ok(Reply::Int(5)));
+    assert!(error_of("return getmetatable('').__index").contains("index"));
+    assert!(error_of("local t = {} t[t] = 1 for k in pairs(t) do end").contains("order"));
+    for thrown in [
+        "{}",
+        "select(2, pcall(string.gsub, 'a', 'a', function() error({}) end))",
+        "select(2, pcall(string.gsub, 'a', 'a', setmetatable({}, {__index = function() error({}) end})))",
+        "select(2, coroutine.resume(coroutine.create(function() error({}) end)))",
+    ] {
+        assert_eq!(
+            run(&format!("return tostring({thrown})")),
+            Ok(Reply::bulk(b"table: 0x0")),
+            "{thrown}"
+        );
+    }
+}
+
+/// Budgets stop every script, and no script can catch that.
+#[test]
+fn budgets() {
+    for body in [
+        "while true do end",
+        "while true do pcall(function() while true do end end) end",
+        "while true do xpcall(function() while true do end end, function() end) end",
+        "xpcall(function() while true do end end, function() while true do end end)",
+        "while true do xpcall(error, function() while true do end end) end",
+        "local t = {} for i = 1, 1e5 do t[i] = i end while true do table.foreachi(t, math.abs) end",
+        "while true do table.insert({}, -2^31, 1) end",
+        "local function f() return pcall(f) end while true do f() end",
+        "local t = {} while true do t[#t + 1] = ('x'):rep(1000) .. #t end",
+        "local t = {} while true do pcall(function() t[#t + 1] = ('x'):rep(100000) .. #t end) end",
+        "return ('x'):rep(1e9)",
+        "return (('a'):rep(30)):find(('a?'):rep(30) .. ('a'):rep(30) .. 'b')",
+        "return (('a'):rep(30000)):gsub(('a*'):rep(20) .. 'b', '')",
+        "while true do redis.call('int') end",
+    ] {
+        assert!(
+            matches!(run(body), Err(ScriptFailure::BudgetExceeded(_))),
+            "{body}: {:?}",
+            run(body)
+        );
+    }
+}
+
+/// Deep recursion and hostile calls are errors, not the end of the process.
+#[test]
+fn hostile_scripts_are_contained() {
+    for body in [
+        "local function f() return 1 + f() end return f()",
+        "return unpack({}, 1, 1e8)",
+        "table.insert({1, 2}, 1766300000000, 3)",
+        "table.insert({1, 2}, 0 / 0, 3)",
+        "table.remove({1, 2}, 2^32 + 1)",
+        "return string.format('%99999d', 1)",
+        "local t = setmetatable({}, {__index = function(t, k) return t[k] end}) return t.x",
+        "return ('x'):gsub('(', '%1')",
+        "return ('x'):find('[')",
+        "return redis.call()",
+        "return redis.call({})",
+    ] {
+        assert!(run(body).is_err() || matches!(run(body), Ok(Reply::Error(_))), "{body}");
+    }
+}
+
+/// The same script has the same outcome in a fresh engine and in a used one, random numbers and loop order included.
+#[test]
+fn outcomes_depend_on_the_script_alone() {
+    let mut used = Engine::new();
+    let nasty = [
+        "return {math.random(1000), math.random(1000), tostring(math.random())}",
+        "math.randomseed(5) return math.random(1000000)",
+        "local t = {} for i = 1, 50 do t['k' .. i * 7] = i end local o = '' for k, v in pairs(t) do o = o .. k end return o",
+        "local o = {} for w in ('a b c'):gmatch('%a') do o[#o + 1] = w end return o",
+        "return {('x=1, y=2'):gsub('(%w)=(%w)', '%2=%1')}",
+        "return error(setmetatable({}, {__tostring = function() return 'x' end}))",
+        "return tostring(print_me or 1)",
+    ];
+    for body in nasty {
+        let fresh = run(body);
+        let _ = run_in(&mut used, "local t = {} for i = 1, 1000 do t[i] = {} end return 1");
+        assert_eq!(run_in(&mut used, body), fresh, "{body}");
+        assert_eq!(run_in(&mut used, body), fresh, "{body}");
+    }
+}
+
+/// Whatever a script did to its libraries, its words and its protocol, the next one finds them as they are in an interpreter that was
+/// made for it alone, and takes as many instructions. A budget that leaves no doubt gets one.
+#[test]
+fn nothing_of_an_earlier_script_shows() {
+    let changes = [
+        "cjson.encode_max_depth(1) cjson.decode_invalid_numbers(false) return cjson.encode({1})",
+        "KEYS[1] = 'x' KEYS[3] = 'y' ARGV[1] = nil return #KEYS",
+        "redis.setresp(3) return redis.call('nil') == nil",
+        "math.randomseed(5) return math.random(1000)",
+        "local ok = pcall(function() string.rep = nil end) return ok",
+        "local t = redis.call('list') t[1] = 'x' error(t)",
+        "coroutine.wrap(function() coroutine.yield(1) end)() return redis.pcall('nope')",
+        "return bit.band(7, 3) + #struct.pack('>I', 1) + #cmsgpack.pack({1})",
+        "for i = 1, 1e7 do end",
+        "local t = {} for i = 1, 2e5 do t[i] = {i} end return #t",
+        "return {",
+        "local b = ('x'):rep(100):rep(90) for n = 1, 10 do local s = b .. n end",
+        "local t = {} for i = 1, 3000 do t[i] = 'text' .. i end return #t",
+        "local function f(n) return n == 0 and 'x' or (('a'):gsub('.', function() return f(n - 1) end)) end return f(60)",
+    ];
+    let probes = [
+        "return {cjson.encode({{{{1}}}}), #KEYS, KEYS[1], ARGV[1], math.random(1000000), os.clock()}",
+        "return {tostring(redis.call('nil')), string.rep('a', 3), redis.call('list')[1]}",
+        "local o = '' for k in pairs(_G) do o = o .. k .. ' ' end return o",
+        "local o = '' for k in pairs(redis) do o = o .. k .. ' ' end return o",
+        "return rawget(_G, 'cjson') == nil",
+        "return cjson.decode('[1,2]')[2] + bit.band(6, 3)",
+        "return nosuch",
+        "for k in pairs(redis) do end for k in next, string do end return os.clock()",
+        "for i = 1, 300 do local s = ('x'):rep(i) .. i end return tostring(os.clock())",
+        "return {pcall(function() error({err = 'MY x'}) end), tostring(os.clock())}",
+        "local c = coroutine.wrap(function() for i = 1, 9 do coroutine.yield(i) end end) c() return c()",
+        "local function f(n) return n == 0 and 0 or 1 + f(n - 1) end return {f(150), tostring(os.clock())}",
+        "local function f(n) return 1 + f(n) end return f(1)",
+        "return {cmsgpack.unpack(cmsgpack.pack({1, 'a'})), struct.pack('>I', 5), redis.sha1hex('a')}",
+        "return {('a,b'):gsub(',', '-'), loadstring('return #KEYS')(), tostring(os.clock())}",
+        "local t = setmetatable({}, {__index = function(t, k) return t[k] end}) return t.x",
+        "return tostring(os.clock()) .. tostring(pcall(redis.call, 'nope'))",
+        "return coroutine.wrap(function() local s = ('x'):rep(1000) for i = 1, 11 do s = s .. s end return #s end)()",
+        "local t = {} for i = 1, 5000 do t[i] = 'a' .. i end local f, e = loadstring('return {' .. table.concat(t, ',') .. '}') return e or 'ok'",
+        "local w = setmetatable({}, {__mode = 'v'}) w[1] = {} local b = ('x'):rep(100):rep(90) local n = 0 while w[1] do n = n + 1 local s = b .. n end return n",
+        "local t = {} for i = 1, 3000 do t[i] = 'text' .. i end return #t .. tostring(os.clock())",
+        "local w = setmetatable({}, {__mode = 'v'}) w[1] = {} local b = ('y'):rep(1000) for n = 1, 484 do local s = b .. n end for i = 1, 100 do end return w[1] == nil",
+        "return {pcall(loadstring, 'return 1', {})}",
+        "return loadstring('return ' .. ('('):rep(196) .. '1' .. (')'):rep(196))()",
+        "local t = {} for i = 1, 2000 do t[i] = 'a' end local r local function g(n) if n == 0 then r = tostring(select(2, pcall(string.find, unpack(t, 1, 1970)))) return end string.gsub('a', 'a', function() g(n - 1) end, nil, unpack(t)) end g(3) return r",
+    ];
+    for probe in probes {
+        let (mut fresh, mut used) = (Engine::new(), Engine::new());
+        let short = ScriptBudget { instructions_max: 399_999, ..BUDGET };
+        let expected = (run_within(&mut fresh, probe, short), fresh.instructions_used());
+        for change in changes {
+            let _ = run_in(&mut used, change); // some of them fail
+            let found = (run_in(&mut used, probe), used.instructions_used());
+            assert_eq!(found, expected, "{probe}\nafter {change}");
+        }
+    }
+}
+
+/// How far a script comes with its budgets is the same in every release, for members of several form a cluster.
+#[test]
+fn verdicts_stay() {
+    let roomy = ScriptBudget { instructions_max: 2_000_000_000, ..BUDGET };
+    for (body, budget, rounds) in [
+        ("for i = 1, # do local s = {} end", BUDGET, 52_346),
+        ("for i = 1, # do local s = 'a' .. i end", BUDGET, 50_723),
+        ("for i = 1, # do local s = redis.pcall('nosuch') end", BUDGET, 3863),
+        ("local t = {} for i = 1, # do t[i] = 1 end", BUDGET, 439_045),
+        ("local t = {} for i = 1, # do t = {t} end", roomy, 107_078),
+    ] {
+        for (rounds, expected) in [(rounds, true), (rounds + 1, false)] {
+            let body = format!("{} return 1", body.replace('#', &format!("{rounds:07}")));
+            let outcome = run_within(&mut Engine::new(), &body, budget);
+            assert_eq!(outcome == Ok(Reply::Int(1)), expected, "{body}: {outcome:?}");
+        }
+    }
+}
+
+/// What a script did is taken back before it begins again, as one does that uses more than a little. The next time it needn't.
+#[test]
+fn long_scripts_begin_again() {
+    let mut engine = Engine::new();
+    for (rest, rewinds) in
+        [("", 0), ("for i = 1, 200000 do end", 1), ("for k in pairs(_G) do end", 1)]
+    {
+        let body = format!("redis.call('incr') {rest} return redis.call('incr')");
+        for rewinds in [rewinds, 0] {
+            let mut host = Counter::default();
+            let sha = rest.len().to_string();
+            let reply = engine.run(&sha, body.as_bytes(), &[], &[], BUDGET, &mut host);
+            assert_eq!(
+                (reply, host.count, host.rewinds),
+                (Ok(Reply::Int(2)), 2, rewinds),
+                "{rest}"
+            );
+        }
+    }
+}
+
+/// A script that once had too large an argument for a shared interpreter comes back to one.
+#[test]
+fn a_large_argument_is_forgotten() {
+    let mut engine = Engine::new();
+    let mut rewinds_with = |argument: &[u8]| {
+        let mut host = Counter::default();
+        let reply = engine.run("1", b"return #ARGV[1]", &[], &[argument], BUDGET, &mut host);
+        assert_eq!(reply, Ok(Reply::Int(argument.len() as i64)));
+        host.rewinds
+    };
+    let large = vec![b'x'; 600_000];
+    assert_eq!([rewinds_with(b"small"), rewinds_with(&large), rewinds_with(&large)], [0, 1, 0]);
+    let again = (0..100).filter(|_| rewinds_with(&large) == 1).count();
+    assert_eq!(again, 1, "it was tried again, and not often");
+}
+
+/// However many scripts there are, and however long, each answers what it does alone.
+#[test]
+fn many_scripts_take_turns() {
+    let mut engine = Engine::new();
+    let body = |number: usize| {
+        let lines: Vec<String> = (0..number * 7 % 400)
+            .map(|line| format!("function t.f{line}() return 'text {number} {line}' end "))
+            .collect();
+        let lines = lines.concat();
+        format!("local t = {{}} {lines} return {number}")
+    };
+    for round in 0..5 {
+        for number in 0..100 {
+            let reply = run_in(&mut engine, &body(number));
+            assert_eq!(reply, Ok(Reply::Int(number as i64)), "round {round}");
+        }
+    }
+}
+
+/// `string.find` and friends answer as Lua 5.1's own do.
+#[test]
+fn string_library() {
+    let list =
+        |items: &[&str]| Reply::Array(items.iter().map(|item| Reply::bulk_owned(*item)).collect());
+    let int =
+        |values: &[i64]| Reply::Array(values.iter().map(|value| Reply::Int(*value)).collect());
+    for (body, expected) in [
+        ("return {('hello'):find('l')}", int(&[3, 3])),
+        ("return {('hello'):find('l', -1)}", Reply::Array(vec![])),
+        ("return {('a.b'):find('.', 1, true)}", int(&[2, 2])),
+        ("return {('k=v'):match('(%w+)=(%w+)')}", list(&["k", "v"])),
+        ("return {('  trim '):match('^%s*(.-)%s*$')}", list(&["trim"])),
+        (
+            "return {('abc'):gsub('%w', '%0%0')}",
+            Reply::Array(vec![Reply::bulk(b"aabbcc"), Reply::Int(3)]),
+        ),
+        (
+            "return {('abc'):gsub('', '-')}",
+            Reply::Array(vec![Reply::bulk(b"-a-b-c-"), Reply::Int(4)]),
+        ),
+        (
+            "return {('abc'):gsub('b', {b = 'X'})}",
+            Reply::Array(vec![Reply::bulk(b"aXc"), Reply::Int(1)]),
+        ),
+        (
+            "return {('abc'):gsub('^a', 'X', 1)}",
+            Reply::Array(vec![Reply::bulk(b"Xbc"), Reply::Int(1)]),
+        ),
+        ("return #('x'):rep(10)", Reply::Int(10)),
+    ] {
+        assert_eq!(run(body), Ok(expected), "{body}");
+    }
+}

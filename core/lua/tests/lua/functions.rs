@@ -1,0 +1,102 @@
+//! Libraries of functions in the engine: what they register, and that nothing shows of what ran before.
+
+use steadfast_core::error::ReplyError;
+use steadfast_core::reply::Reply;
+use steadfast_core::script::{Callee, ScriptBudget, ScriptEngine, ScriptFailure, sha1_hex};
+use steadfast_lua::Engine;
+
+use crate::counter::Counter;
+
+const BUDGET: ScriptBudget =
+    ScriptBudget { instructions_max: 4_000_000, memory_bytes_max: 8 << 20 };
+
+/// What a function answers, what that cost, and what the host saw.
+type Outcome = (Result<Reply<'static>, ScriptFailure>, Option<u64>, i64);
+
+fn call(engine: &mut Engine, code: &str, name: &str) -> Outcome {
+    let (sha, mut host) = (sha1_hex(code.as_bytes()), Counter::default());
+    let sha = std::str::from_utf8(&sha).expect("hex");
+    let callee = Callee { name, sha, code: code.as_bytes() };
+    let outcome = engine.call(callee, &[b"k"], &[b"a", b"b"], BUDGET, &mut host);
+    (outcome, engine.instructions_used(), host.count)
+}
+
+fn load(code: &str) -> Result<Vec<String>, String> {
+    let loaded = Engine::new().load(code.as_bytes(), BUDGET, &mut Counter::default());
+    let name = |function: steadfast_core::functions::Function| function.name;
+    let text = |error: ReplyError| String::from_utf8_lossy(error.text()).into_owned();
+    loaded.map(|it| it.functions.into_iter().map(name).collect()).map_err(text)
+}
+
+const LIBRARIES: [&str; 6] = [
+    "local count = 0 redis.register_function('f', function() count = count + 1 return count end)",
+    "local seen = {} redis.register_function('f', function(keys, args) seen[args[1]] = keys[1] local n = 0 \
+     for _ in pairs(seen) do n = n + 1 end return {n, math.random(100), tostring(os.clock() > 0)} end)",
+    "redis.register_function('f', function() return redis.call('incr') + redis.call('incr') end)",
+    "redis.register_function('f', function() return {pcall(function() string.x = 1 end)} end)",
+    "redis.register_function('f', function() cjson.encode_max_depth(1) return cjson.encode({{}}) end)",
+    "redis.register_function('f', function() return cjson.encode({{}}) end)",
+];
+
+/// Whatever an engine has run before, a function answers, costs and calls what it does in a new one: its library's variables as well are as
+/// they were when that was loaded.
+#[test]
+fn nothing_of_an_earlier_call_shows() {
+    let mut used = Engine::new();
+    for round in 0..4 {
+        for code in LIBRARIES {
+            let alone = call(&mut Engine::new(), code, "f");
+            assert_eq!(call(&mut used, code, "f"), alone, "round {round}: {code}");
+        }
+    }
+    assert_eq!(call(&mut used, LIBRARIES[0], "f").0, Ok(Reply::Int(1)));
+    assert_eq!(call(&mut used, LIBRARIES[2], "f").0, Ok(Reply::Int(3)));
+}
+
+/// One that uses more than a little begins again in an interpreter of its own, which has the last word; others of its library don't.
+#[test]
+fn long_functions_begin_again() {
+    let code = "redis.register_function('long', function() redis.call('incr') for i = 1, 300000 do end return redis.call('incr') end) \
+                redis.register_function('short', function() return redis.call('incr') end) \
+                redis.register_function('endless', function() while true do redis.call('incr') end end)";
+    let mut engine = Engine::new();
+    for (name, reply) in [("short", 1), ("long", 2), ("short", 1), ("long", 2), ("short", 1)] {
+        assert_eq!(call(&mut engine, code, name).0, Ok(Reply::Int(reply)), "{name}");
+    }
+    let (outcome, ..) = call(&mut engine, code, "endless");
+    assert!(matches!(outcome, Err(ScriptFailure::BudgetExceeded(_))), "{outcome:?}");
+    assert_eq!(call(&mut engine, code, "short").0, Ok(Reply::Int(1)));
+}
+
+/// Loading is counted, whatever a library does, and no host is reached.
+#[test]
+fn loading_ends() {
+    let many = "for i = 1, 200 do redis.register_function('f' .. i, function() end) end";
+    assert_eq!(load(many).expect("they are different").len(), 200);
+    for endless in [
+        "while true do end",
+        "for i = 1, 1e9 do redis.register_function('f' .. i, function() end) end",
+        "local s = 'x' while true do s = s .. s end",
+        "local name = ('x'):rep(1000000) while true do redis.register_function(name, function() end) end",
+    ] {
+        let error = load(endless).expect_err(endless);
+        assert!(error.contains("budget") || error.contains("already exists"), "{endless}: {error}");
+    }
+    let error = load("local f f = function() return f() + 1 end f()").expect_err("it is too deep");
+    assert!(error.contains("stack overflow"), "{error}");
+}
+
+/// What a library has made while it was loaded can't be reached from others, nor by scripts.
+#[test]
+fn functions_and_scripts_have_their_own_globals() {
+    let mut engine = Engine::new();
+    let script = |engine: &mut Engine| {
+        let body = b"return {KEYS[1], type(redis.register_function), type(redis.breakpoint), tostring(#ARGV)}";
+        engine.run("1", body, &[b"k"], &[], BUDGET, &mut Counter::default())
+    };
+    let before = script(&mut engine);
+    let code = "redis.register_function('f', function() return {type(redis.breakpoint), rawget(_G, 'KEYS') == nil} end)";
+    let texts = Reply::Array(vec![Reply::bulk(b"nil"), Reply::Int(1)]);
+    assert_eq!(call(&mut engine, code, "f").0, Ok(texts));
+    assert_eq!(script(&mut engine), before);
+}

@@ -1,0 +1,484 @@
+//! What scripts pay for the commands that they call, and how much they may write. An entry of the log that takes for ever would stop every
+//! replica, at each start again.
+
+use steadfast_core::commands::{CommandSpec, FAMILIES, Flags, resolve};
+use steadfast_core::script::sha1_hex;
+use steadfast_lua::Engine;
+
+use crate::world::{Net, World};
+
+/// Entries of each collection.
+const ENTRIES: usize = 5000;
+const STOPPED: &str = "it used up its budget of instructions";
+
+fn world() -> World {
+    World::with(Net::around(|| Box::new(Engine::new())))
+}
+
+fn eval(world: &mut World, body: &str, argv: &[&str]) -> String {
+    let command = ["EVAL", body, "0"].into_iter().chain(argv.iter().copied());
+    let command = command.map(|word| word.as_bytes().to_vec()).collect();
+    world.run(0, &[command]).words().first().expect("every request is answered").to_string()
+}
+
+/// A world with a large collection of each type, and as many keys.
+fn filled() -> World {
+    let mut world = world();
+    let body = "for i = 1, ARGV[1] do
+        redis.call('SET', 'key' .. i, i)
+        redis.call('RPUSH', 'l', 'e' .. i)
+        redis.call('HSET', 'h', 'f' .. i, i)
+        redis.call('SADD', 's', 'm' .. i)
+        redis.call('SADD', 'other', 'o' .. i)
+        redis.call('ZADD', 'z', i, 'm' .. i)
+        redis.call('ZADD', 'zother', i, 'o' .. i)
+        redis.call('XADD', 'q', i, 'n', i)
+        redis.call('XGROUP', 'CREATE', 'qg', 'g' .. i, 0, 'MKSTREAM')
+        redis.call('XGROUP', 'CREATECONSUMER', 'qg', 'g1', 'c' .. i)
+    end
+    redis.call('XGROUP', 'CREATE', 'q', 'g', 0)
+    redis.call('XREADGROUP', 'GROUP', 'g', 'c', 'STREAMS', 'q', '>')
+    redis.call('COPY', 's', 'twin')
+    redis.call('COPY', 'z', 'ztwin')
+    redis.call('SADD', 'few', 'm1', 'm2', 'x')
+    redis.call('SET', 'text', string.rep('ab', 1000))
+    redis.call('PFADD', 'sketch', 'x')
+    return redis.call('SETRANGE', 'long', 1000000, 'x')";
+    assert_eq!(eval(&mut world, body, &[&ENTRIES.to_string()]), ":1000001");
+    for (command, name) in
+        [("SUBSCRIBE", "channel"), ("SSUBSCRIBE", "shard"), ("PSUBSCRIBE", "pattern")]
+    {
+        let names = (0..ENTRIES).map(|number| format!(" {name}{number}"));
+        world.run_as(9, &[command.to_owned()].into_iter().chain(names).collect::<String>());
+    }
+    world
+}
+
+/// What a script comes to that calls a command so often, with so many instructions.
+fn called(world: &mut World, line: &str, times: usize, instructions: usize) -> String {
+    world.say(&format!("CONFIG SET script-instructions-max {instructions}"));
+    let body = format!("for i = 1, {times} do redis.pcall(unpack(ARGV)) end return 'ran'");
+    eval(world, &body, &line.split(' ').collect::<Vec<_>>())
+}
+
+/// Commands that may look at much, each asked to do so.
+const HARD: &[&str] = &[
+    "BITCOUNT long",
+    "BITOP NOT to long",
+    "BITPOS long 1",
+    "DELEX long IFDEQ 0",
+    "DELIFEQ long x",
+    "DIGEST long",
+    "DUMP l",
+    "GEORADIUS z -180 -85 100 km",
+    "GEORADIUSBYMEMBER z m1 100 km",
+    "GEORADIUSBYMEMBER_RO z m1 100 km",
+    "GEORADIUS_RO z -180 -85 100 km",
+    "GEOSEARCH z FROMMEMBER m1 BYRADIUS 100 km",
+    "GEOSEARCHSTORE to z FROMMEMBER m1 BYRADIUS 100 km",
+    "GETRANGE long 0 -1",
+    "HGETALL h",
+    "HKEYS h",
+    "HRANDFIELD h 5000",
+    "HSCAN h 0 MATCH nosuch* COUNT 5000",
+    "HVALS h",
+    "KEYS nosuch*",
+    "BLMOVEM l l LEFT RIGHT 0 COUNT 5000 BULK",
+    "LCS text text LEN",
+    "LINSERT l BEFORE nosuch x",
+    "LMOVEM l l LEFT LEFT EXACTLY 5000 OBO",
+    "LPOS l nosuch",
+    "LRANGE l 0 -1",
+    "LREM l 0 nosuch",
+    "PFCOUNT sketch sketch",
+    "PFDEBUG GETREG sketch",
+    "PFMERGE to sketch",
+    "PFSELFTEST",
+    "PUBLISH channel1 message",
+    "PUBSUB CHANNELS nosuch*",
+    "PUBSUB SHARDCHANNELS nosuch*",
+    "SCAN 0 MATCH nosuch* COUNT 5000",
+    "SDIFF s twin",
+    "SDIFFCARD 2 s twin",
+    "SDIFFSTORE to s twin",
+    "SINTER s other",
+    "SINTERCARD 2 s other",
+    "SINTERSTORE to s other",
+    "SMEMBERS s",
+    "SORT l ALPHA LIMIT 0 1",
+    "SORT_RO l ALPHA LIMIT 0 1",
+    "SRANDMEMBER s 5000",
+    "SSCAN s 0 MATCH nosuch* COUNT 5000",
+    "SUBSTR long 0 -1",
+    "SUNION s twin",
+    "SUNIONCARD 2 s twin",
+    "SUNIONSTORE to s twin",
+    "XAUTOCLAIM q g c 100000 0 COUNT 500",
+    "XINFO CONSUMERS qg g1",
+    "XINFO GROUPS qg",
+    "XINFO STREAM q FULL COUNT 0",
+    "XPENDING q g IDLE 100000 - + 10",
+    "XPENDING q g - + 5000",
+    "XRANGE q - +",
+    "XREAD STREAMS q 0",
+    "XREADGROUP GROUP g c STREAMS q 0",
+    "XREVRANGE q + -",
+    "ZDIFF 2 z ztwin",
+    "ZDIFFSTORE to 2 z ztwin",
+    "ZINTER 2 z zother",
+    "ZINTERCARD 2 z zother",
+    "ZINTERSTORE to 2 z zother",
+    "ZRANDMEMBER z 5000",
+    "ZRANGE z 0 -1",
+    "ZRANGEBYLEX z - +",
+    "ZRANGEBYSCORE z -inf +inf",
+    "ZRANGESTORE to z 0 -1",
+    "ZREVRANGE z 0 -1",
+    "ZREVRANGEBYLEX z + -",
+    "ZREVRANGEBYSCORE z +inf -inf",
+    "ZSCAN z 0 MATCH nosuch* COUNT 5000",
+    "ZUNION 2 z ztwin",
+    "ZUNIONSTORE to 2 z ztwin",
+];
+
+/// Those that Redis does not call fast either, and that cost no more than their arguments, or than it was to make what they remove.
+const BOUNDED: &[&str] = &[
+    "BITFIELD",
+    "BLMOVE",
+    "BLMPOP",
+    "BLPOP",
+    "BRPOP",
+    "BRPOPLPUSH",
+    "BZMPOP",
+    "COPY",
+    "DEL",
+    "FLUSHALL",
+    "FLUSHDB",
+    "FUNCTION|HELP",
+    "GEOADD",
+    "GEODIST",
+    "GEOHASH",
+    "GEOPOS",
+    "LINDEX",
+    "LMOVE",
+    "LMPOP",
+    "LSET",
+    "LTRIM",
+    "MSET",
+    "MEMORY|USAGE",
+    "MSETEX",
+    "MSETNX",
+    "OBJECT|ENCODING",
+    "OBJECT|FREQ",
+    "OBJECT|HELP",
+    "OBJECT|IDLETIME",
+    "OBJECT|REFCOUNT",
+    "PSETEX",
+    "PUBSUB|HELP",
+    "PUBSUB|NUMPAT",
+    "PUBSUB|NUMSUB",
+    "PUBSUB|SHARDNUMSUB",
+    "RANDOMKEY",
+    "RENAME",
+    "RESTORE",
+    "RPOPLPUSH",
+    "SCRIPT|HELP",
+    "SET",
+    "SETBIT",
+    "SETEX",
+    "SETRANGE",
+    "XGROUP|CREATE",
+    "XGROUP|CREATECONSUMER",
+    "XGROUP|DELCONSUMER",
+    "XGROUP|DESTROY",
+    "XGROUP|HELP",
+    "XGROUP|SETID",
+    "XINFO|HELP",
+    "XTRIM",
+    "ZMPOP",
+    "ZREMRANGEBYLEX",
+    "ZREMRANGEBYRANK",
+    "ZREMRANGEBYSCORE",
+];
+
+/// Forty walks over five thousand entries are more than a hundred thousand instructions, whichever command walks.
+#[test]
+fn scripts_pay_for_what_they_call() {
+    let mut world = filled();
+    for line in HARD {
+        let outcome = called(&mut world, line, 40, 100_000);
+        assert!(outcome.contains(STOPPED), "{line}: {outcome}");
+    }
+    let name = |line: &&str| {
+        let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        resolve(&argv).expect("it is a command").name
+    };
+    let known: Vec<&str> = HARD.iter().map(name).chain(BOUNDED.iter().copied()).collect();
+    let is_slow = |flags: Flags| !flags.has(Flags::FAST) && !flags.has(Flags::NO_SCRIPT);
+    let specs = FAMILIES.iter().flat_map(|family| family.commands);
+    for CommandSpec { name, .. } in specs.filter(|spec| is_slow(spec.flags)) {
+        assert!(known.contains(name), "{name} is to be tried here, or to be known as bounded");
+    }
+}
+
+/// What one short command makes every node copy is no more than it holds, or a few megabytes.
+#[test]
+fn short_commands_are_not_answered_without_end() {
+    let mut world = World::new();
+    world.say(&format!("HSET h f {} g 1", "v".repeat(1 << 20)));
+    for id in 1..=9 {
+        world.say(&format!("XADD s {id} f {}", "v".repeat(1 << 20)));
+    }
+    world.say("XGROUP CREATE s g 0");
+    world.say("XREADGROUP GROUP g c STREAMS s >");
+    let (streams, ids, entries) = (" s".repeat(20), " 0".repeat(20), " 1-0".repeat(20));
+    for line in [
+        format!("HGETEX h EX 10 FIELDS 20{}", " f".repeat(20)),
+        format!("XREAD BLOCK 1 STREAMS{streams}{ids}"),
+        format!("XREAD STREAMS{streams}{ids}"),
+        format!("XREADGROUP GROUP g other STREAMS{streams}{ids}"),
+        format!("XCLAIM s g other 0{entries}"),
+    ] {
+        let refused = world.say(&line);
+        assert!(refused.starts_with("-ERR the same is asked for too often"), "{refused}");
+    }
+    let both = world.say("XREADGROUP GROUP g c STREAMS s s 0 >");
+    assert!(!both.starts_with('-'), "what it has and what is new may be asked for at once: {both}");
+    world.say(&format!("SET v1 {}", "v".repeat(1 << 20)));
+    world.say(&format!("RPUSH l{}", " 1".repeat(600)));
+    let refused = world.say("SORT l GET v* GET v* STORE t");
+    assert!(refused.starts_with("-ERR the GET patterns find too much"), "{refused}");
+    assert_eq!(world.say("XGROUP CREATECONSUMER s g other"), ":1", "nobody was made before");
+    assert_eq!(world.say("HTTL h FIELDS 1 f"), "[:-1]", "nothing was changed");
+    assert_eq!(world.say("HGETEX h EX 10 FIELDS 3 g g g"), "[1 1 1]");
+    // Something that begins as a HyperLogLog does, and goes on for long.
+    for line in ["SET long HYLL", "SETBIT long 39 1", "SETRANGE long 100000 x"] {
+        world.say(line);
+    }
+    assert!(world.say("PFDEBUG DECODE long").starts_with("-INVALIDOBJ"));
+}
+
+/// Few entries, or keys, may be long, and patterns may be made to take long.
+#[test]
+fn scripts_pay_for_long_words() {
+    let mut world = world();
+    let body = "local v = string.rep('a', 100000)
+        for i = 1, 50 do redis.call('SADD', 's', i .. v) end
+        redis.call('SET', v, 1)
+        redis.call('HSET', 'h', v, 1)
+        redis.call('PUBLISH', 'none', '')";
+    eval(&mut world, body, &[]);
+    let pattern = format!("*{}b", "a".repeat(1000));
+    world.run_as(9, &format!("PSUBSCRIBE {pattern}"));
+    let long = "a".repeat(100_000);
+    for line in [
+        "SDIFFSTORE to s nosuch".to_owned(),
+        format!("KEYS {pattern}"),
+        format!("SCAN 0 COUNT 100 MATCH {pattern}"),
+        format!("HSCAN h 0 MATCH {pattern}"),
+        format!("PUBLISH {long} x"),
+    ] {
+        let outcome = called(&mut world, &line, 40, 1_000_000);
+        assert!(outcome.contains(STOPPED), "{}: {outcome}", &line[..40.min(line.len())]);
+    }
+}
+
+/// A queue is taken over by giving it another name, however long it is.
+#[test]
+fn new_names_are_cheap() {
+    let mut world = filled();
+    let body = "for i = 1, 100 do redis.call('RENAME', 'l', 'taken') redis.call('RENAME', 'taken', 'l') end return 'ran'";
+    world.say("CONFIG SET script-instructions-max 100000");
+    assert_eq!(eval(&mut world, body, &[]), "ran");
+}
+
+/// The clock tells what the script did, not what memory that took, which depends on addresses.
+#[test]
+fn the_clock_does_not_tell_of_memory() {
+    let mut world = world();
+    let body = "local function spin(v)
+            local before, t = os.clock(), {}
+            for i = 1, 1000 do t[i] = v .. i end
+            return math.floor((os.clock() - before) * 1e9 + 0.5)
+        end
+        return spin('x') - spin(string.rep('x', 5000))";
+    assert_eq!(eval(&mut world, body, &[]), ":0");
+}
+
+/// What scripts do all the time costs next to nothing, however large the collections are.
+#[test]
+fn short_commands_stay_cheap() {
+    let mut world = filled();
+    for line in [
+        "GET key1",
+        "SET lock token NX PX 30000",
+        "INCR counter",
+        "PEXPIRE counter 1000",
+        "HGET h f1",
+        "HSET h f1 x",
+        "HINCRBY h f2 1",
+        "LPUSH l x",
+        "RPOPLPUSH l l",
+        "LRANGE l 0 0",
+        "SISMEMBER s m1",
+        "SINTER few s",
+        "ZADD z 1 m1",
+        "ZRANGEBYSCORE z -inf +inf LIMIT 0 1",
+        "ZREMRANGEBYSCORE z -inf 0",
+        "ZCOUNT z 100 2000",
+        "ZPOPMIN z",
+        "SCAN 0 COUNT 1",
+        "GETRANGE long 0 9",
+        "SETRANGE long 5 abc",
+    ] {
+        assert_eq!(called(&mut world, line, 40, 60_000), "ran", "{line}");
+    }
+}
+
+/// A database that is flushed has to be made again.
+#[test]
+fn flushing_again_and_again_is_paid_for() {
+    let mut world = world();
+    world.say("CONFIG SET script-instructions-max 1000000");
+    let body = "while true do redis.call('SET', 'x', 1) redis.call('FLUSHDB') end";
+    let outcome = eval(&mut world, body, &[]);
+    assert!(outcome.contains("it wrote more than 256 MiB"), "{outcome}");
+}
+
+/// A script that writes without end is taken back before memory is full, whatever it writes.
+#[test]
+fn scripts_write_so_much_and_no_more() {
+    let mut world = world();
+    world.say("SET old value");
+    world.say("CONFIG SET script-instructions-max 2000000000");
+    for body in [
+        "for i = 1, 1e9 do redis.call('SETRANGE', 'x' .. i, 50000000, 'a') end",
+        "redis.call('SETRANGE', 'x', 50000000, 'a') for i = 1, 1e9 do redis.pcall('COPY', 'x', 'x' .. i) end",
+        "redis.call('SETRANGE', 'x', 50000000, 'a') for i = 1, 1e9 do pcall(redis.call, 'RENAME', 'x', 'y') redis.call('COPY', 'y', 'x' .. i) redis.call('COPY', 'y', 'x') end",
+    ] {
+        let outcome = eval(&mut world, body, &[]);
+        assert!(outcome.contains("it wrote more than 256 MiB"), "{body}: {outcome}");
+        assert_eq!((world.say("DBSIZE"), world.say("GET old")), (":1".into(), "value".into()));
+    }
+}
+
+/// What a script has replaced or deleted of its own is given back while it runs, and what trees share is there once.
+#[test]
+fn what_is_given_back_does_not_count() {
+    let mut world = filled();
+    let body = "local v = string.rep('x', 2 ^ 20) for i = 1, 4000 do redis.call('SET', 'new', v) end return 'ran'";
+    assert_eq!(eval(&mut world, body, &[]), "ran", "with the budgets that there are by default");
+    world.say("CONFIG SET script-instructions-max 2000000000");
+    for body in [
+        "local v = string.rep('x', 1000000) for i = 1, 300 do redis.call('SET', 'new', v) redis.call('DEL', 'new') end return 'ran'",
+        "local v = string.rep('x', 1000000) for i = 1, 300 do redis.call('SET', 'new', '') redis.call('APPEND', 'new', v) end return 'ran'",
+        "local v = string.rep('x', 1000000) for i = 1, 300 do redis.call('RPUSH', 'l', v) redis.call('RPOP', 'l') end return 'ran'",
+        "for i = 1, 20000 do redis.call('HSET', 'h', 'f' .. i % 5000, i) redis.call('ZADD', 'z', i, 'm1') end return 'ran'",
+    ] {
+        assert_eq!(eval(&mut world, body, &[]), "ran", "{body}");
+    }
+}
+
+/// Nor does what a script did before it began again, which some replicas have done and others have not.
+#[test]
+fn what_a_script_does_twice_counts_once() {
+    let mut world = World::new();
+    let fields: Vec<String> = (0..600).map(|number| format!(" {number} x")).collect();
+    let fields = fields.concat();
+    assert_eq!(world.say(&format!("HSET h large {}{fields}", "x".repeat(14 << 20))), ":601");
+    (0..40).for_each(|number| assert_eq!(world.say(&format!("COPY h h{number}")), ":1"));
+    // 280 MiB are taken out of trees that are in use elsewhere, and as much again.
+    let changes = (0..40).map(|number| format!("HSET h{number} 1 y;"));
+    let removals = (0..20).map(|number| format!("HDEL h{number} large;"));
+    let body: String = changes.chain(removals).collect();
+    assert_eq!(world.script(&format!("{body}!rewind")), ":1");
+}
+
+/// Who waits for a key is served in the order in which the script wrote that counts.
+#[test]
+fn a_script_that_begins_again_wakes_nobody_before_that() {
+    let mut world = World::new();
+    world.run_as(9, "BRPOPLPUSH a c 0");
+    world.run_as(10, "BRPOPLPUSH b c 0");
+    assert_eq!(world.script("!first RPUSH a 1;!rewind;RPUSH b 2;RPUSH a 1"), ":1");
+    assert_eq!(world.say("LRANGE c 0 -1"), "[1 2]");
+}
+
+/// A reply of a quarter of the memory fits as often as it is asked for, and so does every key one by one.
+#[test]
+fn garbage_is_no_memory() {
+    let mut world = world();
+    world.say("CONFIG SET script-instructions-max 2000000000");
+    for (body, expected) in [
+        ("for i = 1, 100000 do redis.call('SET', 'key:' .. i, i) end return 'ran'", "ran"),
+        (
+            "for i = 1, 300 do redis.call('RPUSH', 'l', unpack(redis.call('KEYS', 'key:12*'), 1, 1000)) end return 'ran'",
+            "ran",
+        ),
+        (
+            "for i = 1, 9 do local all = redis.call('LRANGE', 'l', 0, -1) if #all ~= 300000 then return #all end end return 'ran'",
+            "ran",
+        ),
+        (
+            "local n = 0 for _, key in ipairs(redis.call('KEYS', 'key:*')) do n = n + redis.call('DEL', key) end return n",
+            ":100000",
+        ),
+        ("return #redis.call('LRANGE', 'l', 0, -1)", ":300000"),
+        (
+            "local s = string.rep('x', 2000000) for i = 1, 500 do local longer = s .. i end return 'ran'",
+            "ran",
+        ),
+    ] {
+        assert_eq!(eval(&mut world, body, &[]), expected, "{body}");
+    }
+}
+
+/// Bodies that come by EVAL push out the oldest of their kind, never one that was loaded, nor one that is run again and again.
+#[test]
+fn scripts_by_eval_are_forgotten() {
+    let mut world = world();
+    let sha = |body: &str| String::from_utf8(sha1_hex(body.as_bytes()).to_vec()).expect("hex");
+    let [loaded, both, used, unused] =
+        ["return 1", "return 2", "return 3", "return 4"].map(|body| (body, sha(body)));
+    eval(&mut world, both.0, &[]);
+    for (body, _) in [&loaded, &both] {
+        let load = ["SCRIPT", "LOAD", body].map(|word| word.as_bytes().to_vec());
+        world.run(0, &[load.to_vec()]);
+    }
+    eval(&mut world, unused.0, &[]);
+    eval(&mut world, used.0, &[]);
+    let ask = format!("SCRIPT EXISTS {} {} {} {}", loaded.1, both.1, used.1, unused.1);
+    for number in 0..600 {
+        if number == 400 {
+            assert_eq!(world.say(&ask), "[:1 :1 :1 :1]");
+            world = world.restored(1000); // the order is part of the state
+        }
+        eval(&mut world, &format!("return 'argument {number}'"), &[]);
+        assert_eq!(world.say(&format!("EVALSHA {} 0", used.1)), ":3");
+    }
+    assert_eq!(world.say(&ask), "[:1 :1 :1 :0]");
+    let large = "-".repeat(1 << 20);
+    for number in 0..70 {
+        assert_eq!(
+            eval(&mut world, &format!("--{large}\nreturn {number}"), &[]),
+            format!(":{number}")
+        );
+    }
+    assert_eq!(world.say(&ask), "[:1 :1 :0 :0]");
+    assert_eq!(world.say("SCRIPT LOAD return"), sha("return"));
+}
+
+/// A library may have very many functions, and be loaded again: that costs what they do, and not the square of it.
+#[test]
+fn libraries_may_have_many_functions() {
+    let mut world = world();
+    let library = "#!lua name=l\nlocal f = function() return 7 end for i = 1, 60000 do redis.register_function('f' .. i, f) end";
+    let load = ["FUNCTION", "LOAD", "REPLACE", library].map(|word| word.as_bytes().to_vec());
+    for _ in 0..3 {
+        assert_eq!(world.run(0, &[load.to_vec()]).words(), ["l"]);
+    }
+    assert_eq!(world.say("FCALL f59999 0"), ":7");
+    assert_eq!(world.restored(1000).say("FCALL F60000 0"), ":7");
+    assert_eq!(world.say("FUNCTION FLUSH"), "Ok");
+    assert_eq!(world.machine.holdings().library_bytes, 0);
+}

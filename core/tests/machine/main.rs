@@ -1,0 +1,30 @@
+//! Integration tests of the state machine. They are modules of one binary, because every binary is compiled and linked separately.
+
+#![allow(unreachable_pub)] // a test binary exports nothing
+
+mod acl;
+mod budgets;
+mod coverage;
+mod differential;
+mod engine;
+mod events;
+mod eviction;
+mod judge;
+mod laws;
+mod no_ops;
+mod pubsub;
+mod random;
+mod replies;
+mod stream;
+mod table;
+mod touched;
+mod twins;
+mod waiting;
+
+// These modules are shared with other test binaries.
+#[path = "../redis/mod.rs"]
+mod redis;
+#[path = "../script/mod.rs"]
+mod script;
+#[path = "../world/mod.rs"]
+mod world;

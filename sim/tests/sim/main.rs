@@ -1,0 +1,17 @@
+//! Integration tests of the simulator, and the style rules of the workspace.
+
+#![allow(unreachable_pub)] // a test binary exports nothing
+
+mod disk;
+mod judges;
+mod marks;
+mod model;
+mod seeds;
+mod tidy;
+mod tool;
+
+// These modules are shared with the tests of `steadfast-core`.
+#[path = "../../../core/tests/redis/mod.rs"]
+mod redis;
+#[path = "../../../core/tests/script/mod.rs"]
+mod script;
