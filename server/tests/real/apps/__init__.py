@@ -1,0 +1,1 @@
+"""Application modules that worker processes import."""

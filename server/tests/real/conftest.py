@@ -1,0 +1,173 @@
+"""Fixtures for the tests that run real clients against real server processes. CONTRIBUTING.md explains how to run them."""
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+pytest.register_assert_rewrite("harness")  # only affects modules that are imported afterwards
+
+from harness import isolation
+from harness.namespaces import Network
+from harness.nodes import Cluster, Node, RedisServer
+from harness.processes import Processes
+
+# The client libraries need conflicting versions of redis-py, so there is one virtual environment per file in requirements/.
+# Modules that are not listed here run in "base" only.
+ENVIRONMENTS = {
+    "test_celery_latest.py": ["latest"],
+    "test_client_cache.py": ["latest"],
+    "test_document.py": ["base", "frameworks"],
+    "test_frameworks.py": ["frameworks"],
+    "test_job_queue_failover.py": ["latest"],
+    "test_other_libraries.py": ["latest"],
+    "test_tls.py": ["base", "latest"],
+}
+
+
+def pytest_addoption(parser):
+    parser.addoption("--binary", type=Path, help="the steadfast executable to test")
+    parser.addoption("--environment", default="base", help="the file in requirements/ that this interpreter was installed from")
+    parser.addoption("--memory-seconds", type=float, help="how long the memory limit tests write to a full node")
+    parser.addoption("--busy-keys", type=int, default=200_000, help="how many keys the test with a slow KEYS command creates")
+    parser.addoption("--chaos-minutes", type=float, default=2, help="how long the chaos test injects faults")
+    parser.addoption("--chaos-seed", type=int, default=1, help="the seed for the faults, clients and packet loss of the chaos test")
+
+
+def pytest_collection_modifyitems(config, items):
+    """Tests of the long tier run only if they are selected with -m or -k."""
+    if not config.option.markexpr and not config.option.keyword:
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("full")])
+        items[:] = [item for item in items if not item.get_closest_marker("full")]
+
+
+def pytest_ignore_collect(collection_path, config):
+    if collection_path.match("test_*.py") and config.getoption("environment") not in ENVIRONMENTS.get(collection_path.name, ["base"]):
+        return True
+    return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    """Adds the server logs to the report of a failed test. Turns a skip into a failure, because every selected test must run."""
+    report = yield
+    if report.skipped:
+        report.outcome, report.longrepr = "failed", f"tests must not be skipped: {report.longrepr}"
+    if report.failed:
+        for fixture in getattr(item, "funcargs", {}).values():
+            if isinstance(fixture, Processes):
+                report.sections.append(("process logs", fixture.log_tails()))
+    return report
+
+
+@pytest.fixture(scope="session")
+def binary(pytestconfig):
+    """The absolute path of the steadfast executable, as a string."""
+    path = pytestconfig.getoption("binary")
+    if not path or not path.is_file():
+        pytest.fail(f"--binary must name the steadfast executable, not {path}")
+    return str(path.resolve())
+
+
+@pytest.fixture(scope="session")
+def require():
+    """A function that fails the test unless the named programs are installed and, with `root=True`, the test runs as root."""
+
+    def check(*programs, root=False):
+        if missing := [program for program in programs if not shutil.which(program)]:
+            pytest.fail(f"this test needs {', '.join(missing)}: run `.ci/install clients`")
+        if root and os.geteuid() != 0:
+            pytest.fail("this test must run as root")
+
+    return check
+
+
+@pytest.fixture
+def processes(tmp_path):
+    """Starts processes that are killed when the test ends."""
+    with Processes(tmp_path) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def module_processes(tmp_path_factory):
+    """Starts processes that are killed after the last test of the module."""
+    with Processes(tmp_path_factory.mktemp("module")) as started:
+        yield started
+
+
+@pytest.fixture
+def start_node(processes, binary):
+    """A function that starts a single node with the given flags and waits until it serves."""
+    return lambda *flags, **location: Node(processes, binary, flags, **location).start().wait()
+
+
+@pytest.fixture
+def start_cluster(processes, binary):
+    """A function that starts three nodes with the given flags and waits until they serve."""
+    return lambda *flags: Cluster(processes, binary, flags)
+
+
+@pytest.fixture
+def start_redis(processes, require):
+    """A function that starts the redis-server on PATH with the given flags and waits until it serves."""
+    require("redis-server")
+    return lambda *flags, **location: RedisServer(processes, flags, **location).start().wait()
+
+
+@pytest.fixture
+def node(start_node):
+    """A single node with default settings."""
+    return start_node()
+
+
+@pytest.fixture
+def cluster(start_cluster):
+    """Three nodes with default settings."""
+    return start_cluster()
+
+
+@pytest.fixture
+def redis_server(start_redis):
+    """A real Redis with default settings."""
+    return start_redis()
+
+
+@pytest.fixture(params=["one_node", "three_nodes"])
+def ports(request, start_node, start_cluster):
+    """The client ports of a deployment. A test that uses this fixture runs once with one node and once with three."""
+    return [start_node().port] if request.param == "one_node" else start_cluster().ports
+
+
+@pytest.fixture
+def private_host(require):
+    """Runs the test with a private loopback interface and /etc/hosts, so that it can use fixed ports and host names."""
+    require("ip", root=True)
+    with isolation.private_host():
+        yield
+
+
+@pytest.fixture(scope="module")
+def network(require, pytestconfig):
+    """Three hosts in separate network namespaces, connected by a switch that can delay and drop packets."""
+    require("ip", root=True)
+    with Network(pytestconfig.getoption("chaos_seed")) as created:
+        yield created
+
+
+@pytest.fixture(scope="module", params=["one_node", "three_nodes"])
+def module_ports(request, module_processes, binary):
+    """Like `ports`, but all tests of a module share the deployment."""
+    nodes = [Node(module_processes, binary).start().wait()] if request.param == "one_node" else Cluster(module_processes, binary).nodes
+    yield [node.port for node in nodes]
+    for node in nodes:
+        node.kill()
+
+
+@pytest.fixture(scope="module")
+def no_system_certificates():
+    """Hides the system's CA certificates. redis-py parses all of them for each TLS connection, which takes most of a TLS test's time."""
+    with pytest.MonkeyPatch.context() as environment:
+        environment.setenv("SSL_CERT_FILE", os.devnull)
+        yield

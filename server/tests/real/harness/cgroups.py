@@ -1,0 +1,54 @@
+"""Control groups with a memory limit, as in a container. Needs Linux and root. Supports cgroup v1 and v2."""
+
+import contextlib
+import os
+import signal
+import tempfile
+from pathlib import Path
+
+from .processes import wait_until
+
+_V1_ROOT, _V2_ROOT = Path("/sys/fs/cgroup/memory"), Path("/sys/fs/cgroup")
+
+
+class MemoryCgroup:
+    """A context manager that creates a control group. On exit, it kills the processes in the group and removes the group."""
+
+    def __init__(self, limit_bytes):
+        self.limit_bytes = limit_bytes
+        self._is_v1 = _V1_ROOT.is_dir()
+
+    def __enter__(self):
+        self._path = Path(tempfile.mkdtemp(prefix="steadfast-", dir=_V1_ROOT if self._is_v1 else _V2_ROOT))
+        try:
+            (self._path / ("memory.limit_in_bytes" if self._is_v1 else "memory.max")).write_text(str(self.limit_bytes))
+        except OSError:
+            self._path.rmdir()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        for pid in self.pids():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        wait_until("the control group is empty", lambda: not self.pids())
+        self._path.rmdir()
+
+    def wrap(self, argv):
+        """Returns a command line that joins the group and then executes `argv` with the same process ID."""
+        return ["sh", "-c", 'echo $$ >"$0" && exec "$@"', self._path / "cgroup.procs", *argv]
+
+    def pids(self):
+        """Returns the IDs of the processes in the group."""
+        return [int(pid) for pid in (self._path / "cgroup.procs").read_text().split()]
+
+    def oom_kills(self):
+        """Returns how many processes in the group the kernel has killed for lack of memory."""
+        events = (self._path / ("memory.oom_control" if self._is_v1 else "memory.events")).read_text()
+        return int(dict(line.split() for line in events.splitlines())["oom_kill"])
+
+
+def peak_resident_bytes(pid):
+    """Returns the peak resident set size of a running process."""
+    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) * 1024

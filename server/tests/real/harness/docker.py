@@ -1,0 +1,70 @@
+"""A private Docker Engine that keeps its state in one directory. It cannot reach a registry, so the tests create the base images.
+
+Needs Linux, root and `.ci/install containers`."""
+
+import contextlib
+import io
+import os
+import subprocess
+import tarfile
+
+import pytest
+
+from .isolation import private_host
+from .processes import wait_until
+
+BUSYBOX = "/bin/busybox"
+
+
+def shell(command, timeout=300):
+    """Runs a shell command, which must succeed, and returns its standard output and standard error."""
+    result = subprocess.run(command, shell=True, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=timeout, check=False)
+    assert result.returncode == 0, f"`{command}` exited with status {result.returncode}: {result.stdout}"
+    return result.stdout.strip()
+
+
+def create_image(name, files=None):
+    """Creates an image that contains BusyBox and `files`, which maps paths to contents. All files are executable."""
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        tar.add(os.path.realpath(BUSYBOX), "bin/busybox")
+        for link in ("bin/sh", "bin/tar", "bin/gzip", "bin/gunzip"):
+            entry = tarfile.TarInfo(link)
+            entry.type, entry.linkname = tarfile.SYMTYPE, "busybox"
+            tar.addfile(entry)
+        for path, content in (files or {}).items():
+            entry = tarfile.TarInfo(path)
+            entry.mode, entry.size = 0o755, len(content)
+            tar.addfile(entry, io.BytesIO(content))
+    subprocess.run(["docker", "import", "-", name], input=archive.getvalue(), check=True, stdout=subprocess.DEVNULL)
+
+
+def remove_all_but_images():
+    """Removes all containers, volumes and user-defined networks."""
+    shell("docker ps --all --quiet | xargs --no-run-if-empty docker rm --force")
+    shell("docker volume ls --quiet | xargs --no-run-if-empty docker volume rm")
+    shell("docker network prune --force")
+
+
+@contextlib.contextmanager
+def docker_engine(processes, installation):
+    """Runs a Docker Engine on a private host, and points the `docker` command at it until the context exits.
+
+    `installation` is a directory with the unpacked Debian packages docker.io and containerd."""
+    directory = processes.directory
+    with private_host(), pytest.MonkeyPatch.context() as environment:
+        environment.setenv("PATH", f"{installation}/usr/bin:{installation}/usr/sbin", prepend=os.pathsep)
+        environment.setenv("DOCKER_HOST", f"unix://{directory}/docker.sock")
+        paths = ["--data-root", directory / "data", "--exec-root", directory / "run", "--pidfile", directory / "pid"]
+        daemon = processes.start(["dockerd", *paths, "--host", os.environ["DOCKER_HOST"]])
+
+        def is_ready():
+            assert daemon.poll() is None, f"dockerd exited with status {daemon.returncode}:\n{daemon.log.read_text()}"
+            return subprocess.run(["docker", "info"], capture_output=True, check=False).returncode == 0
+
+        try:
+            wait_until("the Docker Engine is ready", is_ready)
+            yield
+        finally:
+            daemon.terminate()
+            daemon.wait()

@@ -1,0 +1,61 @@
+"""A slow command delays other commands but does not cause an election, because Raft runs in its own threads."""
+
+import contextlib
+import math
+import time
+
+import pytest
+
+from harness.resp import Client
+
+KEYS_PER_MSET = 1000
+# One script stays within the script budget. A transaction of many is a single log entry, and stays below the request timeout.
+SCRIPT = "local n = 0 for i = 1, 10000000 do n = n + i % 7 end return n"
+SCRIPT_REPLY = ":29999997"
+BUSY_SECONDS = 5
+
+
+@pytest.fixture
+def leader(cluster):
+    """A client of the leader."""
+    with contextlib.closing(Client(cluster.leader().port)) as client:
+        yield client
+
+
+@contextlib.contextmanager
+def assert_no_election(cluster):
+    """Asserts that the cluster accepts a write through a follower after the block, with the same leader and term as before."""
+    with contextlib.closing(Client(cluster.leader().port)) as leader, contextlib.closing(Client(cluster.followers()[0].port)) as follower:
+        term = leader.info("raft_term")
+        yield
+        assert follower.call("SET", "after", "1") == "+OK"
+        assert (leader.info("raft_role"), leader.info("raft_term")) == ("leader", term)
+
+
+def timed_call(client, *command, expected):
+    """Runs a command, checks its reply and returns its duration in seconds."""
+    start = time.monotonic()
+    assert client.call(*command) == expected
+    return time.monotonic() - start
+
+
+@pytest.mark.full
+def test_long_transaction_causes_no_election(cluster, leader):
+    """All three nodes run the scripts. If other load inflated the estimate and the transaction was too short, the test repeats it."""
+    duration = 0
+    while duration <= BUSY_SECONDS:
+        seconds_per_script = min(timed_call(leader, "EVAL", SCRIPT, "0", expected=SCRIPT_REPLY) for _ in range(3))
+        scripts = math.ceil(BUSY_SECONDS * 1.3 / seconds_per_script)
+        assert leader.call("MULTI") == "+OK"
+        for _ in range(scripts):
+            assert leader.call("EVAL", SCRIPT, "0") == "+QUEUED"
+        with assert_no_election(cluster):
+            duration = timed_call(leader, "EXEC", expected=[SCRIPT_REPLY] * scripts)
+
+
+def test_keys_command_on_a_large_keyspace_causes_no_election(cluster, leader, pytestconfig):
+    for first in range(0, pytestconfig.getoption("busy_keys"), KEYS_PER_MSET):
+        pairs = [argument for number in range(first, first + KEYS_PER_MSET) for argument in (f"key:{number}", "x")]
+        assert leader.call("MSET", *pairs) == "+OK"
+    with assert_no_election(cluster):
+        assert leader.call("KEYS", "*:none*") == []

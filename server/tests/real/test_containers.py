@@ -1,0 +1,365 @@
+"""The image as a replacement for redis:7-alpine: the Dockerfile, the Compose files, launchpad.sh, and the container commands of the users'
+document, verbatim. The tests use a real Docker Engine and both versions of Docker Compose.
+
+They need a statically linked executable (`cargo static -p steadfast-server`) and `.ci/install containers`."""
+
+import contextlib
+import json
+import os
+import pty
+import re
+import shutil
+import subprocess
+import textwrap
+import threading
+import tomllib
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+import redis
+
+from harness.docker import create_image, docker_engine, remove_all_but_images, shell
+from harness.isolation import CLIENT_PORT
+from harness.plain_client import connect
+from harness.processes import Processes, wait_until
+
+pytestmark = [pytest.mark.full, pytest.mark.containers, pytest.mark.timeout(600)]
+
+WORKSPACE = Path(__file__).resolve().parents[3]
+IMAGE_BYTES_MAX = 30_000_000
+CONTAINER, VOLUME = "ai-launchpad_redis_1", "ai-launchpad_redis_data"
+
+# Like cargo, the stub fails if the manifest of a workspace member is missing. It then copies the executable under test.
+CARGO_STUB = """\
+#!/bin/sh
+set -ex
+[ "$*" = "static -p steadfast-server" ]
+for member in {members}; do [ -f $member/Cargo.toml ]; done
+mkdir -p $CARGO_TARGET_DIR/host/dist
+cp /prebuilt $CARGO_TARGET_DIR/host/dist/steadfast
+"""
+
+# The commands and YAML fragments of the users' document, and the upgrade procedure of docs/operating.md.
+PING = "redis-cli -h localhost -p 6379 ping"
+HEALTH_CHECK = "docker exec -it ai-launchpad_redis_1 redis-cli ping"
+BACKUP = "docker run --rm -v ai-launchpad_redis_data:/data -v $(pwd):/backup alpine tar czf /backup/redis_backup.tar.gz /data"
+RESTORE = "docker run --rm -v ai-launchpad_redis_data:/data -v $(pwd):/backup alpine tar xzf /backup/redis_backup.tar.gz -C /"
+CLEAR = """\
+./launchpad.sh stop
+docker volume rm ai-launchpad_redis_data
+./launchpad.sh run-local
+"""
+MEMORY = """\
+deploy:
+  resources:
+    limits:
+      memory: 512M  # Increase as needed
+"""
+PASSWORD = """\
+env_file:
+  - .env.redis
+"""
+COMMAND = """\
+command: >
+  redis-server
+  --appendonly yes
+  --maxmemory 256mb
+  --maxmemory-policy allkeys-lru
+  --save 900 1
+  --save 300 10
+"""
+UPGRADE = """\
+export COMPOSE_PROJECT_NAME=ai-launchpad COMPOSE_FILE=docker-compose.cluster.yml
+for node in redis-1 redis-2 redis-3; do docker compose up --detach --no-deps --wait $node; done
+"""
+
+
+@pytest.fixture(scope="module")
+def tools():
+    """The directory into which .ci/install puts programs."""
+    directory = Path(os.environ.get("STEADFAST_TOOLS", WORKSPACE / "target/tools")).resolve()
+    if not (directory / "docker").is_dir() or not (directory / "docker-compose").is_dir():
+        pytest.fail("this test needs Docker: run `.ci/install containers`")
+    return directory
+
+
+@pytest.fixture(scope="module")
+def engine(require, tools):
+    """Runs a Docker Engine with the Compose plugin. Returns its `Processes`, so that failure reports include the daemon's log."""
+    require("ip", "redis-cli", root=True)
+    # pytest's temporary directories are too deep for the engine's Unix sockets.
+    with Processes() as started, docker_engine(started, tools / "docker"), pytest.MonkeyPatch.context() as environment:
+        plugins = started.directory / "client/cli-plugins"
+        plugins.mkdir(parents=True)
+        shutil.copy(tools / "docker-compose/bin/docker-compose", plugins)
+        environment.setenv("DOCKER_CONFIG", str(plugins.parent))
+        yield started
+
+
+def copy_workspace(parent):
+    ignored = shutil.ignore_patterns("target", ".git", "artifacts", "corpus", "__pycache__")
+    return shutil.copytree(WORKSPACE, parent / "ai-launchpad", ignore=ignored)
+
+
+@pytest.fixture(scope="module")
+def image(engine, binary):
+    """Builds the image `steadfast` from the Dockerfile. The base image of its build stage has stubs for cargo and apt-get."""
+    base_image = re.search(r"^FROM (\S+) AS build$", (WORKSPACE / "Dockerfile").read_text(), re.MULTILINE)[1]
+    members = tomllib.loads((WORKSPACE / "Cargo.toml").read_text())["workspace"]["members"]
+    files = {
+        "bin/cargo": CARGO_STUB.format(members=" ".join(members)).encode(),
+        "bin/apt-get": b"#!/bin/sh\n",
+        "prebuilt": Path(binary).read_bytes(),
+        "etc/ssl/certs/ca-certificates.crt": Path("/etc/ssl/certs/ca-certificates.crt").read_bytes(),
+    }
+    create_image(base_image, files)
+    create_image("alpine")
+    with contextlib.chdir(copy_workspace(engine.directory)):
+        shell("./launchpad.sh build-local")
+
+
+@pytest.fixture(autouse=True)
+def project(image, tmp_path, monkeypatch):
+    """Runs each test in a fresh copy of the workspace. Afterwards, prints the logs of the test's containers and removes them."""
+    monkeypatch.chdir(copy_workspace(tmp_path))
+    yield
+    try:
+        for container in shell("docker ps --all --quiet").split():
+            print(shell(f"docker logs --tail 30 {container}"))
+    finally:
+        remove_all_but_images()
+
+
+def shell_with_terminal(command):
+    """Runs a shell command on a pseudo-terminal, which `docker exec -it` requires, and returns its output."""
+    controller, terminal = pty.openpty()
+    process, output = subprocess.Popen(command, shell=True, stdin=terminal, stdout=terminal, stderr=terminal), b""
+    os.close(terminal)
+    with contextlib.suppress(OSError), open(controller, "rb", buffering=0) as reader:  # the read fails after the command has exited
+        while chunk := reader.read(4096):
+            output += chunk
+    assert process.wait() == 0, output
+    return output.decode().strip()
+
+
+def output_of(command):
+    """Returns the standard output of a shell command that may fail."""
+    return subprocess.run(command, shell=True, capture_output=True, text=True, check=False).stdout.strip()
+
+
+def inspect(field, container=CONTAINER):
+    return json.loads(shell(f"docker inspect --format '{{{{json {field}}}}}' {container}"))
+
+
+def redis_cli(arguments):
+    return shell(f"redis-cli -h localhost -p 6379 {arguments}")
+
+
+def wait_until_healthy(container=CONTAINER):
+    wait_until(f"{container} is healthy", lambda: inspect(".State.Health.Status", container) == "healthy")
+
+
+def wait_until_serving(container=CONTAINER):
+    wait_until(f"{container} replies to PING", lambda: output_of(f"docker exec {container} redis-cli ping") == "PONG")
+
+
+def run_local():
+    shell("./launchpad.sh run-local")
+    wait_until_serving()
+
+
+def set_enable_redis(value):
+    config = Path("services.config")
+    assert "ENABLE_REDIS=true" in config.read_text()
+    config.write_text(config.read_text().replace("ENABLE_REDIS=true", f"ENABLE_REDIS={value}"))
+
+
+def edit_compose_file(name, fragment, indent="    "):
+    """Replaces the service's setting that has the same key as the YAML fragment, or else inserts the fragment before `volumes`."""
+    path, key, block = Path(name), fragment.split(":")[0], textwrap.indent(fragment, indent)
+    text, replaced = re.subn(rf"(?m)^{indent}{key}:.*\n(?:{indent}  .*\n)*", lambda _: block, path.read_text())
+    if not replaced:
+        text = text.replace("    volumes:\n", block + "    volumes:\n", 1)
+    assert block in text
+    path.write_text(text)
+
+
+def apply_documented_edits():
+    for fragment in (COMMAND, MEMORY, PASSWORD):
+        edit_compose_file("docker-compose.redis.yml", fragment)
+    Path(".env.redis").write_text("REDIS_PASSWORD=your-secure-password\n")
+
+
+def test_image_is_small():
+    assert int(shell("docker image inspect --format '{{.Size}}' steadfast")) <= IMAGE_BYTES_MAX
+
+
+def test_launchpad_starts_nothing_when_redis_is_disabled():
+    set_enable_redis("false")
+    assert "nothing" in shell("./launchpad.sh run-local")
+    assert not shell("docker ps --all --quiet")
+
+
+def test_documented_connection_and_troubleshooting_commands():
+    run_local()
+    wait_until_healthy()
+    assert shell(PING) == "PONG"
+    assert shell_with_terminal(HEALTH_CHECK) == "PONG"
+    assert shell("docker run --rm --network ai-launchpad_backend steadfast redis-cli -h redis ping") == "PONG"
+    assert CONTAINER in shell("./launchpad.sh status")
+    assert "one durable node" in shell("./launchpad.sh logs redis")
+
+
+def test_container_runs_as_redis_user_with_memory_limit():
+    run_local()
+    assert shell(f"docker exec {CONTAINER} sh -c 'id -u; id -g; id -un'").split() == ["999", "1000", "redis"]
+    read_limit = "cat /sys/fs/cgroup/memory.max || cat /sys/fs/cgroup/memory/memory.limit_in_bytes"
+    assert shell(f"docker exec {CONTAINER} sh -c '{read_limit}' 2>/dev/null").splitlines()[-1] == str(256 << 20)
+
+
+def test_data_survives_stop_kill_and_restore_from_backup():
+    run_local()
+    assert redis_cli("set key one") == "OK"
+    shell(f"docker stop {CONTAINER}")
+    assert inspect(".State.ExitCode") == 0
+    shell(f"docker start {CONTAINER}")
+    wait_until_serving()
+    assert redis_cli("get key") == "one"
+
+    assert redis_cli("set key two") == "OK"
+    shell(f"docker kill {CONTAINER} && docker start {CONTAINER}")
+    wait_until_serving()
+    assert redis_cli("get key") == "two"
+
+    shell(BACKUP)
+    shell(f"set -e\n{CLEAR}")
+    wait_until_serving()
+    assert redis_cli("dbsize") == "0"
+    shell("./launchpad.sh stop")
+    shell(RESTORE)
+    run_local()
+    assert redis_cli("get key") == "two"
+
+
+def test_documented_memory_password_and_command_edits_apply_to_running_service():
+    run_local()
+    apply_documented_edits()
+    run_local()
+    assert inspect(".HostConfig.Memory") == 512 << 20
+    assert inspect(".Config.Cmd") == COMMAND.split()[2:]
+    assert "NOAUTH" in output_of("redis-cli -h localhost -p 6379 get key")
+    assert redis_cli("--no-auth-warning -a your-secure-password ping") == "PONG"
+    # Inside the container, redis-cli reads the password from the environment.
+    assert shell_with_terminal(HEALTH_CHECK) == "PONG"
+    wait_until_healthy()
+    shell("./launchpad.sh stop")
+
+
+def start_container(flags="", arguments=""):
+    container = shell(f"docker run --detach {flags} steadfast {arguments}")
+    wait_until_serving(container)
+    return container
+
+
+def assert_configured_and_running_as(container, user_id):
+    assert shell(f"docker exec {container} redis-cli config get maxclients").split() == ["maxclients", "77"]
+    assert f"Uid:\t{user_id}\t{user_id}" in shell(f"docker exec {container} cat /proc/1/status")
+
+
+@pytest.mark.parametrize(
+    ("flags", "arguments"),
+    [
+        pytest.param("", "--maxclients 77", id="flags_only"),
+        pytest.param("-v $(pwd)/redis.conf:/etc/redis.conf:ro", "/etc/redis.conf", id="config_file"),
+        pytest.param("--read-only", "redis-server --maxclients 77", id="read_only_root"),
+        pytest.param("", "sh -c 'redis-server --maxclients 77'", id="shell"),
+    ],
+)
+def test_entry_point_accepts_arguments_of_official_image(flags, arguments):
+    Path("redis.conf").write_text("maxclients 77\n")
+    assert_configured_and_running_as(start_container(flags, arguments), 999)
+
+
+def test_entry_point_drops_root_and_takes_ownership_of_data_directory():
+    Path("data/nested").mkdir(parents=True)
+    assert_configured_and_running_as(start_container("--user root -v $(pwd)/data:/data", "redis-server --maxclients 77"), 999)
+    assert Path("data/nested").stat().st_uid == 999
+
+
+def test_entry_point_keeps_custom_user():
+    Path("data").mkdir()
+    os.chown("data", 1234, 1234)
+    assert_configured_and_running_as(start_container("--user 1234 -v $(pwd)/data:/data", "--maxclients 77"), 1234)
+
+
+def test_server_reaps_orphaned_processes():
+    container = start_container()
+    orphan = shell(f"docker exec {container} sh -c 'sleep 600 >/dev/null 2>&1 & echo $!'")
+    assert "PPid:\t1\n" in shell(f"docker exec {container} cat /proc/{orphan}/status")
+    shell(f"docker exec {container} kill {orphan}")
+    wait_until("the orphan is reaped", lambda: orphan not in shell(f"docker exec {container} ls /proc").split())
+
+
+class Incrementer:
+    """Increments one key through each of `addresses` in rotation, and counts the outcomes."""
+
+    def __init__(self, addresses):
+        self.addresses, self.acknowledged, self.unknown, self.stop = addresses, 0, 0, threading.Event()
+
+    def run(self):
+        while not self.stop.is_set():
+            for address in self.addresses:
+                with connect(CLIENT_PORT, address) as client:
+                    try:
+                        client.incr("counter")
+                        self.acknowledged += 1
+                    except redis.RedisError:
+                        self.unknown += 1
+
+
+def test_rolling_upgrade_of_three_nodes_loses_no_write():
+    set_enable_redis("cluster")
+    shell("./launchpad.sh run-local")
+    containers = shell("docker ps --format '{{.Names}}'").split()
+    assert len(containers) == 3
+    for container in containers:
+        wait_until_healthy(container)
+
+    def addresses():
+        return [inspect(".NetworkSettings.Networks", container)["ai-launchpad_backend"]["IPAddress"] for container in containers]
+
+    incrementer = Incrementer(addresses())
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(incrementer.run)
+        try:
+            wait_until("an increment succeeds before the upgrade", lambda: incrementer.acknowledged > 0)
+            edit_compose_file("docker-compose.cluster.yml", MEMORY, indent="  ")
+            shell(f"set -e\n{UPGRADE}")
+            target = incrementer.acknowledged + 10
+            incrementer.addresses = addresses()
+            wait_until("increments succeed after the upgrade", lambda: incrementer.acknowledged >= target)
+        finally:
+            incrementer.stop.set()
+            running.result()
+
+    shell(f"docker exec {containers[0]} steadfast cluster status")  # fails if the cluster is unhealthy
+    assert [inspect(".HostConfig.Memory", container) for container in containers] == [512 << 20] * 3
+    count = int(shell("docker run --rm --network ai-launchpad_backend steadfast redis-cli -h redis get counter"))
+    assert incrementer.acknowledged <= count <= incrementer.acknowledged + incrementer.unknown
+    shell("./launchpad.sh stop")
+
+
+def test_launchpad_falls_back_to_compose_version_1(monkeypatch, tmp_path):
+    run_local()  # version 1 must accept the volume that version 2 created
+    shell("./launchpad.sh stop")
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "client-without-plugins"))
+    monkeypatch.setenv("COLUMNS", "999")  # version 1 wraps container names to fit the terminal width
+    apply_documented_edits()
+    run_local()
+    assert inspect(".Config.Labels")["com.docker.compose.version"].startswith("1.")
+    assert shell_with_terminal(HEALTH_CHECK) == "PONG"
+    assert CONTAINER in shell("./launchpad.sh status")
+    assert inspect(".HostConfig.Memory") == 512 << 20
+    assert VOLUME in shell("docker volume ls")
+    shell("./launchpad.sh stop")
