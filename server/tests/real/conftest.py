@@ -35,6 +35,13 @@ def pytest_addoption(parser):
     parser.addoption("--chaos-seed", type=int, default=1, help="the seed for the faults, clients and packet loss of the chaos test")
 
 
+def pytest_configure(config):
+    known = {path.stem for path in config.rootpath.glob("requirements/*.txt")}
+    for module, environments in ENVIRONMENTS.items():
+        if not environments or not known.issuperset(environments):
+            raise pytest.UsageError(f"{module} must name environments from {sorted(known)}, not {environments}")
+
+
 def pytest_collection_modifyitems(config, items):
     """Tests of the long tier run only if they are selected with -m or -k."""
     if not config.option.markexpr and not config.option.keyword:
@@ -48,12 +55,22 @@ def pytest_ignore_collect(collection_path, config):
     return None
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item):
-    """Adds the server logs to the report of a failed test. Turns a skip into a failure, because every selected test must run."""
-    report = yield
+def fail_if_skipped(report):
+    """Turns a skipped test or module into a failure, because every selected test must run."""
     if report.skipped:
         report.outcome, report.longrepr = "failed", f"tests must not be skipped: {report.longrepr}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return fail_if_skipped((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    """Adds the server logs to the report of a failed test."""
+    report = fail_if_skipped((yield))
     if report.failed:
         for fixture in getattr(item, "funcargs", {}).values():
             if isinstance(fixture, Processes):
@@ -129,18 +146,6 @@ def cluster(start_cluster):
 
 
 @pytest.fixture
-def redis_server(start_redis):
-    """A real Redis with default settings."""
-    return start_redis()
-
-
-@pytest.fixture(params=["one_node", "three_nodes"])
-def ports(request, start_node, start_cluster):
-    """The client ports of a deployment. A test that uses this fixture runs once with one node and once with three."""
-    return [start_node().port] if request.param == "one_node" else start_cluster().ports
-
-
-@pytest.fixture
 def private_host(require):
     """Runs the test with a private loopback interface and /etc/hosts, so that it can use fixed ports and host names."""
     require("ip", root=True)
@@ -158,7 +163,7 @@ def network(require, pytestconfig):
 
 @pytest.fixture(scope="module", params=["one_node", "three_nodes"])
 def module_ports(request, module_processes, binary):
-    """Like `ports`, but all tests of a module share the deployment."""
+    """The client ports of a deployment that all tests of a module share. The tests run with one node and with three."""
     nodes = [Node(module_processes, binary).start().wait()] if request.param == "one_node" else Cluster(module_processes, binary).nodes
     yield [node.port for node in nodes]
     for node in nodes:

@@ -9,16 +9,23 @@ import pytest
 from harness.resp import Client
 
 KEYS_PER_MSET = 1000
-# One script stays within the script budget. A transaction of many is a single log entry, and stays below the request timeout.
+# One script stays within the script budget. A transaction of many is a single log entry.
 SCRIPT = "local n = 0 for i = 1, 10000000 do n = n + i % 7 end return n"
 SCRIPT_REPLY = ":29999997"
-BUSY_SECONDS = 5
+TIMEOUT_SECONDS = 120
+
+
+@pytest.fixture
+def cluster(start_cluster):
+    """Three nodes that do not time out a request, however much other tests slow it down."""
+    return start_cluster("--request-timeout", f"{TIMEOUT_SECONDS}s")
 
 
 @pytest.fixture
 def leader(cluster):
     """A client of the leader."""
     with contextlib.closing(Client(cluster.leader().port)) as client:
+        client.socket.settimeout(TIMEOUT_SECONDS)
         yield client
 
 
@@ -39,13 +46,13 @@ def timed_call(client, *command, expected):
     return time.monotonic() - start
 
 
-@pytest.mark.full
-def test_long_transaction_causes_no_election(cluster, leader):
+@pytest.mark.parametrize("busy_seconds", [2, pytest.param(5, marks=pytest.mark.full)])
+def test_long_transaction_causes_no_election(cluster, leader, busy_seconds):
     """All three nodes run the scripts. If other load inflated the estimate and the transaction was too short, the test repeats it."""
     duration = 0
-    while duration <= BUSY_SECONDS:
+    while duration <= busy_seconds:
         seconds_per_script = min(timed_call(leader, "EVAL", SCRIPT, "0", expected=SCRIPT_REPLY) for _ in range(3))
-        scripts = math.ceil(BUSY_SECONDS * 1.3 / seconds_per_script)
+        scripts = math.ceil(busy_seconds * 1.3 / seconds_per_script)
         assert leader.call("MULTI") == "+OK"
         for _ in range(scripts):
             assert leader.call("EVAL", SCRIPT, "0") == "+QUEUED"

@@ -4,14 +4,16 @@ import asyncio
 
 import limits
 import pytest
+import redis
 from channels_redis.core import RedisChannelLayer
 from channels_redis.pubsub import RedisPubSubChannelLayer
+from dramatiq.results.backends import RedisBackend
 from huey import PriorityRedisHuey, RedisExpireHuey, RedisHuey
 from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter, SlidingWindowCounterRateLimiter
 
 from apps.dramatiq_actors import double_actor
-from harness.nodes import Server
 from harness.job_workers import dramatiq_worker
+from harness.nodes import Server
 
 JOBS = 100
 TIMEOUT_SECONDS = 60
@@ -26,7 +28,8 @@ def url(processes, binary):
 def test_dramatiq_returns_results_of_immediate_and_delayed_messages(url, processes):
     """https://dramatiq.io/guide.html"""
     double = double_actor(url)
-    backend = double.broker.get_results_backend()
+    # The default socket timeout of redis-py is shorter than a worker may need to start, and would end the blocking read of a result.
+    backend = RedisBackend(client=redis.Redis.from_url(url, socket_timeout=None))
     with dramatiq_worker(processes, "set_up_double", REDIS_URL=url):
         messages = [double.send(number) for number in range(JOBS)]
         messages.append(double.send_with_options(args=(JOBS,), delay=300))

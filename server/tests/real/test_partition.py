@@ -27,16 +27,26 @@ def is_rejected(reply):
     return reply.startswith(("-CLUSTERDOWN ", "-TRYAGAIN "))
 
 
+def write(client, *command):
+    """Repeats an idempotent write until it succeeds. The request timeout is short, so a slow machine can cause a rejection."""
+
+    def attempt():
+        reply = client.call(*command)
+        return None if is_rejected(reply) or reply.startswith("-UNKNOWN ") else reply
+
+    return wait_until(f"{command} succeeds", attempt)
+
+
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("blocked", BLOCKED_LINKS)
 def test_partitioned_node_rejects_commands_and_catches_up(network, namespace_cluster, connect, blocked, role):
     host = wait_until(f"a node is a {role}", lambda: next((host for host in HOSTS if info(host, "raft_role") == (role,)), None))
     minority, majority = connect(host), connect(next(other for other in HOSTS if other != host))
-    assert minority.call("SET", "k", "before") == "+OK"
+    assert write(minority, "SET", "k", "before") == "+OK"
 
     with network.blocking(BLOCKED_LINKS[blocked](host)):
         minority.send("SET", "minority", "0")
-        wait_until("the majority accepts a write", lambda: majority.call("SET", "k", "during") == "+OK")
+        assert write(majority, "SET", "k", "during") == "+OK"
         replies = [minority.receive()]  # replies[i] is the reply to the write of the value i
         assert is_rejected(minority.call("GET", "k")), "the node served a read without a quorum"
 
@@ -46,7 +56,7 @@ def test_partitioned_node_rejects_commands_and_catches_up(network, namespace_clu
 
         wait_until("the partitioned node rejects writes", write_is_rejected)
         assert all(is_rejected(reply) or reply.startswith("-UNKNOWN ") for reply in replies), replies
-        assert majority.call("SET", "k", "after") == "+OK"
+        assert write(majority, "SET", "k", "after") == "+OK"
 
     def has_caught_up():
         reply = minority.call("GET", "k")
@@ -56,5 +66,5 @@ def test_partitioned_node_rejects_commands_and_catches_up(network, namespace_clu
     wait_until("the node has caught up", has_caught_up)
     possibly_applied = [str(value) for value, reply in enumerate(replies) if not is_rejected(reply)]
     assert minority.call("GET", "minority") in ["$-1", *possibly_applied], f"a rejected write was applied: {replies}"
-    assert majority.call("DEL", "minority") in (":0", ":1")
+    assert write(majority, "DEL", "minority") in (":0", ":1")
     namespace_cluster.wait_until_converged()

@@ -128,6 +128,8 @@ def steadfast_cli(binary):
 def tools(steadfast_cli, require):
     """The two programs to compare, redis-cli first."""
     require("redis-cli")
+    version = subprocess.run(["redis-cli", "--version"], capture_output=True, text=True, check=True).stdout
+    assert version.startswith("redis-cli 7.0."), "these tests compare with redis-cli 7.0, which Debian 12 ships"
     return [REDIS_CLI, steadfast_cli]
 
 

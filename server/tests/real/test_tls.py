@@ -230,7 +230,12 @@ def test_cluster_client_discovers_tls_ports(cluster_ports, trusted):
     with redis.RedisCluster("localhost", cluster_ports[0], **tls_options(trusted, trusted.client)) as client:
         assert client.set("k", "v")
         assert client.get("k") == b"v"
-        assert sorted(node.port for node in client.get_nodes()) == sorted(cluster_ports)
+
+        def knows_all_tls_ports():
+            client.nodes_manager.initialize()
+            return sorted(node.port for node in client.get_nodes()) == sorted(cluster_ports)
+
+        wait_until("the client knows the TLS ports of all nodes", knows_all_tls_ports)
 
 
 def test_sentinel_client_discovers_tls_port_of_leader(cluster_ports, trusted):

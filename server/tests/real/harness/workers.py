@@ -21,11 +21,10 @@ class Workers:
         self._futures = [self._pool.submit(self._repeat, index) for index in range(len(self._steps))]
         return self
 
-    def __exit__(self, exception_type, *_):
+    def __exit__(self, *_):
         self._stopping.set()
         self._pool.shutdown()
-        if exception_type is None:
-            self._raise_errors()
+        self._raise_errors()  # if the block has failed too, Python reports both exceptions
 
     def wait_until(self, description, condition, timeout=60):
         """Like `processes.wait_until`, but fails at once if a step has failed."""
