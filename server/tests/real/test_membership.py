@@ -40,7 +40,6 @@ def test_cluster_grows_replaces_members_and_shrinks_under_load(cluster, load):
     load.add_clients(2)
     load.verify()
     cluster.add(3, learner=True)
-    cluster.nodes[3].wait_for_static_data()  # a learner replies LOADING until it has caught up
     load.add_clients(3)
     load.verify()
     cluster.promote(3)

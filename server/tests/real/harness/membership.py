@@ -119,6 +119,7 @@ class ChangingCluster:
         output = self.assert_accepted("add", self.start_node(node_id).spec, *(["--learner"] if learner else []))
         self.is_voter[node_id] = not learner
         assert (output == f"node {node_id} is a voter") == (not learner), output
+        assert learner or self.nodes[node_id].raft_info()["raft_last_index"] > 0, "a node with an empty log became a voter"
 
     def promote(self, node_id):
         self.assert_accepted("promote", node_id)
@@ -251,6 +252,8 @@ class Load:
         assert not self.errors
 
     def add_clients(self, node_id):
+        # A new member votes as soon as its log has caught up, but replies LOADING until it has also applied the log and registered.
+        self.cluster.nodes[node_id].wait_for_static_data()
         for _ in range(CLIENTS_PER_NODE):
             self.clients.append(_Client(self, self.cluster.nodes[node_id], f"{node_id}.{len(self.clients)}"))
             self.clients[-1].start()
