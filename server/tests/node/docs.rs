@@ -1,5 +1,5 @@
 //! docs/commands.md is made from the two command tables and the differences below, docs/configuration.md from the table of settings; a page
-//! that says something else fails here. `UPDATE_GOLDENFILES=1 cargo test --test node docs::` writes them anew.
+//! that says something else fails here. `UPDATE_GOLDENFILES=1 cargo test --test node docs::` regenerates them.
 
 use std::fmt::Write;
 use std::fs;
