@@ -1,5 +1,6 @@
 //! How commands reach the state: `View` for reads, `Txn` for writes. Handlers see nothing else.
 
+mod charges;
 mod estimating;
 mod functions;
 mod prefetching;
@@ -32,6 +33,8 @@ use crate::scripts::ScriptSha;
 use crate::settings::Settings;
 use crate::stamp::UnixMillis;
 use crate::work::Work;
+use charges::Arguments;
+pub(crate) use charges::temporary_bytes;
 use scripting::ScriptRun;
 
 /// Number of databases.
@@ -64,6 +67,10 @@ pub enum TypeName {
 pub(crate) trait Collection: Default + Into<Value> {
     /// What is told of its changes.
     const EVENTS: Class;
+    /// Trees that store each element.
+    const TREES: usize;
+    /// Places in its trees that a command edits for each argument. Edits at the ends of a tree do not count.
+    const EDITS: usize;
     /// One to be read, wherever it is.
     type Ref<'a>: Copy;
     /// The collection as this type, if it is one.
@@ -79,7 +86,7 @@ pub(crate) trait Collection: Default + Into<Value> {
 }
 
 macro_rules! collections {
-    ($($kind:ident $to_read:ty;)*) => {$(
+    ($($kind:ident $to_read:ty, $trees:literal, $edits:literal;)*) => {$(
         impl From<$kind> for Value {
             fn from(value: $kind) -> Self {
                 Self::$kind(value)
@@ -88,6 +95,8 @@ macro_rules! collections {
 
         impl Collection for $kind {
             const EVENTS: Class = Class::$kind;
+            const TREES: usize = $trees;
+            const EDITS: usize = $edits;
             type Ref<'a> = $to_read;
 
             fn of(collection: CollectionRef<'_>) -> Option<Self::Ref<'_>> {
@@ -105,7 +114,7 @@ macro_rules! collections {
     )*};
 }
 
-collections! { List &'a List; Hash HashRef<'a>; Set SetRef<'a>; Zset ZsetRef<'a>; }
+collections! { List &'a List, 1, 0; Hash HashRef<'a>, 1, 1; Set SetRef<'a>, 1, 1; Zset ZsetRef<'a>, 2, 2; }
 
 impl From<Stream> for Value {
     fn from(value: Stream) -> Self {
@@ -115,6 +124,8 @@ impl From<Stream> for Value {
 
 impl Collection for Stream {
     const EVENTS: Class = Class::Stream;
+    const TREES: usize = 1;
+    const EDITS: usize = 0;
     type Ref<'a> = &'a Self;
 
     fn of(collection: CollectionRef<'_>) -> Option<&Self> {
@@ -437,6 +448,7 @@ pub struct Txn<'a> {
     /// The interpreter; lent to a script while it runs.
     engine: Option<&'a mut dyn ScriptEngine>,
     script: ScriptRun,
+    arguments: Arguments,
 }
 
 impl<'a> Txn<'a> {
@@ -466,7 +478,17 @@ impl<'a> Txn<'a> {
         engine: &'a mut dyn ScriptEngine,
     ) -> Self {
         let script = ScriptRun::default();
-        Self { keyspace, db, now, seed, caller, by, engine: Some(engine), script }
+        Self {
+            keyspace,
+            db,
+            now,
+            seed,
+            caller,
+            by,
+            engine: Some(engine),
+            script,
+            arguments: Arguments::default(),
+        }
     }
 
     /// The same state, read-only.
@@ -525,7 +547,7 @@ impl<'a> Txn<'a> {
     /// anything: then `event` is told of it. A collection that is empty afterwards is deleted, and one that was created has no expiry.
     ///
     /// # Errors
-    /// WRONGTYPE if another type lives there; `work` has not run then.
+    /// WRONGTYPE if another type lives there, or the budget is exceeded; `work` has not run then.
     pub(crate) fn edit<T: Collection, R>(
         &mut self,
         key: &[u8],
@@ -547,6 +569,7 @@ impl<'a> Txn<'a> {
         work: impl FnOnce(&mut T) -> (R, bool),
     ) -> Result<R> {
         let Some((place, item)) = self.live(key) else {
+            self.reserve_arguments(T::TREES)?;
             let mut value = create();
             let (outcome, _) = work(&mut value);
             if !value.is_empty() {
@@ -559,6 +582,8 @@ impl<'a> Txn<'a> {
         if item.record.value.as_collection().and_then(T::of).is_none() {
             return Err(ReplyError::WRONG_TYPE);
         }
+        self.reserve_arguments(T::TREES)?;
+        let copied = self.reserve_edits(place, T::EDITS)?;
         let (mut has_changed, mut is_empty) = (false, false);
         let now = self.now.0;
         let outcome = self.keyspace.change(place, |value| {
@@ -569,6 +594,7 @@ impl<'a> Txn<'a> {
             outcome
         });
         if has_changed {
+            self.keyspace.note_copies(copied);
             self.notify(T::EVENTS, event, key);
         }
         if is_empty {
@@ -655,17 +681,20 @@ impl<'a> Txn<'a> {
     /// False if the source does not exist.
     pub fn copy(&mut self, from: &[u8], to_db: usize, to: &[u8]) -> bool {
         let Some((_, item)) = self.live(from) else { return false };
+        if !self.keyspace.budget.admits(item.record.value.used_bytes() + to.len()) {
+            return false;
+        }
         let (value, expires_at) = (item.record.value.to_value(), item.record.expires_at);
         self.keyspace.notify_new(to_db, to, self.now.0, true);
         self.keyspace.put(to_db, to, value, expires_at);
         true
     }
 
-    /// Gives value and expiry of a live key, if it is one, to another key, in place of what is there.
-    pub fn rename(&mut self, from: &[u8], to: &[u8]) {
+    /// Gives value and expiry of a live key, if it is one, to a key of database `to_db`, in place of what is there.
+    pub fn rename(&mut self, from: &[u8], to_db: usize, to: &[u8]) {
         if let Some((place, _)) = self.live(from) {
-            self.keyspace.notify_new(self.db, to, self.now.0, true);
-            self.keyspace.rename(place, to);
+            self.keyspace.notify_new(to_db, to, self.now.0, true);
+            self.keyspace.rename(place, to_db, to);
         }
     }
 
@@ -703,7 +732,7 @@ impl<'a> Txn<'a> {
     pub(crate) fn run_blocking(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<Blocking> {
         self.keyspace.tell_reads(spec, argv);
         match spec.handler {
-            Handler::Block { run, .. } => self.block(run, argv),
+            Handler::Block { run, .. } => self.charged(spec, argv, |txn| txn.block(run, argv)),
             _ => self.run(spec, argv).map(Blocking::Done),
         }
     }
@@ -726,14 +755,15 @@ impl<'a> Txn<'a> {
     /// Runs one command with this access.
     fn run(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<Reply<'static>> {
         let handler = spec.reader(argv).map_or(spec.handler, Handler::Read);
-        if !self.settings().hears_misses() {
-            return self.handle(handler, argv);
-        }
         let mark = self.keyspace.mark();
-        self.keyspace.notify_missed(self.db, spec, argv, self.now.0);
+        if self.settings().hears_misses() {
+            self.keyspace.notify_missed(self.db, spec, argv, self.now.0);
+        }
         let told = self.keyspace.mark();
-        let outcome = self.handle(handler, argv);
-        if outcome.is_err() && self.keyspace.mark() == told {
+        let outcome = self.charged(spec, argv, |txn| txn.handle(handler, argv));
+        // Replicas have different budgets for reads, and must publish the same notifications.
+        let is_refused = || outcome.is_err() && !self.keyspace.budget.is_exceeded();
+        if told != mark && is_refused() && self.keyspace.mark() == told {
             self.keyspace.roll_back(mark); // it was refused before it looked
         }
         outcome
@@ -747,7 +777,7 @@ impl<'a> Txn<'a> {
                 if reply.bytes() > REPLY_BYTES_MAX {
                     return Err(Self::REPLY_TOO_LONG);
                 }
-                Ok(reply.into_owned())
+                Ok(self.keyspace.budget.own(reply))
             }
             Handler::Write(write)
             | Handler::Either { write, .. }

@@ -4,10 +4,14 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use crate::acl::Origin;
+use crate::admission::REQUEST_TOO_LARGE;
 use crate::canary::{Canary, is_planted};
-use crate::entry::{self, Body, EntryError, Parcel, Request};
+use crate::entry::{self, Body, EntryError, Parcel, Part, Request};
+use crate::eviction::PART_COPIES;
+use crate::gateway::Dropped;
 use crate::keyspace::{Intent, PREFETCHED_KEYS_MAX};
 use crate::machine::{Handled, Outcome, Sink, StateMachine};
+use crate::reply::Reply;
 use crate::rng::Rng;
 use crate::script::Surroundings;
 use crate::waiters::Source;
@@ -38,21 +42,60 @@ impl StateMachine {
         }
         gateway.state.passed = parcel.sequence.max(gateway.state.passed);
         let wants = sink.wants(parcel.node, parcel.incarnation);
-        let Some(batch) = gateway.join(parcel) else {
-            if wants {
-                sink.reply(parcel.sequence, 0, Outcome::TooLate); // what comes in parts is one request
-                sink.passed(parcel.sequence);
+        let has_parts = parcel.part != Part::Whole || !gateway.joined.is_empty();
+        let is_kept = parcel.part != Part::Whole && gateway.dropped.is_none();
+        let fits = !is_kept || self.make_room_for_part(parcel.bytes.len(), rng, surroundings, sink);
+        let gateway = self.gateways.get_mut(&parcel.node).expect("it was found above");
+        let batch = match gateway.join(parcel, fits) {
+            Ok(batch) => batch,
+            Err(dropped) => {
+                self.weigh_gateways();
+                let outcome = match dropped {
+                    Dropped::Expired => Outcome::TooLate,
+                    Dropped::TooLarge => {
+                        self.statistics.refused_full += 1;
+                        Outcome::Reply(Reply::Error(REQUEST_TOO_LARGE))
+                    }
+                };
+                if wants {
+                    sink.reply(parcel.sequence, 0, outcome); // what comes in parts is one request
+                    sink.passed(parcel.sequence);
+                }
+                return Ok(());
             }
-            return Ok(());
         };
         if let Cow::Owned(joined) = &batch {
             entry::check_batch(joined)?;
+            self.weigh_gateways();
+            self.keyspace.room.partial_bytes += PART_COPIES * joined.len() as u64;
         }
         self.run_batch(&batch, parcel, wants, rng, surroundings, sink);
+        if has_parts {
+            self.weigh_gateways();
+        }
         if wants {
             sink.passed(parcel.sequence);
         }
         Ok(())
+    }
+
+    /// Returns whether there is memory for another part of a large request, if necessary after evicting keys.
+    fn make_room_for_part(
+        &mut self,
+        bytes: usize,
+        rng: &mut Rng,
+        surroundings: &mut dyn Surroundings,
+        sink: &mut dyn Sink,
+    ) -> bool {
+        let more = PART_COPIES * bytes as u64;
+        let shortfall = self.keyspace.shortfall_of_parts(more);
+        if shortfall > 0 {
+            self.evict_for_request(shortfall, shortfall, None, sink);
+            self.serve_waiters(rng, surroundings, sink); // some wait only while their key exists
+            self.deliver(sink);
+        }
+        self.release_local_memory_for(more);
+        self.keyspace.shortfall_of_parts(more) == 0
     }
 
     /// Runs the requests of a batch, one after the other.

@@ -105,7 +105,7 @@ impl StateMachine {
         let mut waiter = Waiter::new(source, db, own(argv), moment(wait.until), own(&keys));
         waiter.again = moment(wait.again);
         waiter.user = by.map(Box::from);
-        self.keyspace.waiters.add(waiter);
+        self.keyspace.add_waiter(waiter);
         mark::reached(Mark::Blocked);
     }
 
@@ -210,7 +210,11 @@ impl StateMachine {
         let is_guarded = self.keyspace.is_guarded(by);
         let outcome = match self.keyspace.permit(attempt, spec, &argv) {
             Err(refusal) if is_guarded => Err(refusal), // its user may have lost what it had
-            _ => self.execute(run, &argv, surroundings, sink),
+            _ => self
+                .atomically(None, sink, |machine, sink| {
+                    machine.execute(run, &argv, surroundings, sink)
+                })
+                .and_then(|outcome| outcome),
         };
         let reply = match outcome {
             Ok(Blocking::Done(reply)) => reply,
@@ -260,21 +264,14 @@ impl StateMachine {
         }
     }
 
-    /// Ends what a client of this gateway waits for; answers whether it waited.
-    pub(crate) fn unblock(
-        &mut self,
-        gateway: (u64, u64),
-        client: u64,
-        how: Unblock,
-        sink: &mut dyn Sink,
-    ) -> bool {
+    /// The numbers of the blocked requests of a client of this gateway.
+    pub(crate) fn waiters_of(&self, gateway: (u64, u64), client: u64) -> Vec<u64> {
         let mut meant = self.keyspace.waiters.of_client(gateway.0, client);
         meant.retain(|number| {
             let waiter = self.keyspace.waiters.get(*number);
             waiter.is_some_and(|waiter| waiter.source.incarnation == gateway.1)
         });
-        meant.iter().for_each(|number| self.end_waiter(*number, how, sink));
-        !meant.is_empty()
+        meant
     }
 
     /// A gateway has begun anew, or has not been heard for long: nobody hears what its waiters would get. If it lives, they are told.
@@ -291,7 +288,7 @@ impl StateMachine {
         }
     }
 
-    fn end_waiter(&mut self, number: u64, how: Unblock, sink: &mut dyn Sink) {
+    pub(crate) fn end_waiter(&mut self, number: u64, how: Unblock, sink: &mut dyn Sink) {
         let Some(waiter) = self.keyspace.waiters.remove(number) else { return };
         let reply = match how {
             Unblock::Gone => return,

@@ -306,6 +306,10 @@ pub enum Canary {
     CopiesOutliveState,
     /// While nobody leads, who asks for the leader is sent to the last one, whether it lives or not.
     DeadLeaderNamed,
+    /// SETRANGE and SETBIT allocate a string before they reserve its memory.
+    GrowthUncharged,
+    /// Each replica decides by its own memory limit whether a request fits.
+    BudgetOfReplica,
 }
 
 /// Whether a build can hold planted bugs at all.

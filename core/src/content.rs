@@ -246,7 +246,7 @@ mod tests {
                 (6..9, Some(place)) => {
                     let to = rng.below(KEYS);
                     if to != number {
-                        keyspace.rename(place, &to.to_le_bytes());
+                        keyspace.rename(place, place.db, &to.to_le_bytes());
                     }
                 }
                 (3, _) if rng.below(20) == 0 => keyspace.flush(db),

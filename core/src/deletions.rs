@@ -22,23 +22,14 @@ const fn name(db: usize, hash: u64) -> u64 {
 }
 
 impl Deletions {
+    /// Records a committed deletion, and forgets the oldest one if there are too many.
     pub(crate) fn push(&mut self, db: usize, hash: u64, changed: u64) {
-        self.latest.push_back((name(db, hash), changed));
-    }
-
-    /// The latest one is undone.
-    pub(crate) fn take_back(&mut self) {
-        self.latest.pop_back();
-    }
-
-    /// Forgets the oldest, once what a command did stands. Whatever adds one ends with this, so that all replicas have forgotten the same.
-    pub(crate) fn settle(&mut self) {
-        if self.latest.len() <= KEPT {
-            return;
+        if self.latest.len() >= KEPT
+            && let Some((_, forgotten)) = self.latest.pop_front()
+        {
+            self.known_from = self.known_from.max(forgotten);
         }
-        let old = self.latest.drain(..self.latest.len() - KEPT);
-        self.known_from = old.fold(self.known_from, |from, (_, changed)| from.max(changed));
-        self.latest.shrink_to(2 * KEPT);
+        self.latest.push_back((name(db, hash), changed));
     }
 
     /// Forgets all: from now on keys have other hashes.

@@ -203,22 +203,25 @@ pub struct Call<'a> {
 impl<'a> Call<'a> {
     /// What is the first key of nearly all commands: the word behind its name or, where a script is called, behind the number of keys.
     pub(crate) fn likely_key(&self) -> Option<&'a [u8]> {
-        let mut rest = self.arguments;
-        let (name, second) = (rest.word()?, rest.word()?);
+        let mut rest = self.arguments();
+        let (name, second) = (rest.next()?, rest.next()?);
         if name.get(..4).is_none_or(|start| !start.eq_ignore_ascii_case(b"EVAL")) {
             return Some(second);
         }
-        rest.word()?;
-        rest.word()
+        rest.nth(1)
+    }
+
+    /// The arguments, beginning with the name.
+    #[inline]
+    pub(crate) fn arguments(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let mut rest = self.arguments;
+        core::iter::from_fn(move || rest.word())
     }
 
     /// Puts the words of the call, its name first, into `argv`.
     pub fn argv_into(&self, argv: &mut Vec<&'a [u8]>) {
         argv.clear();
-        let mut rest = self.arguments;
-        while let Some(word) = rest.word() {
-            argv.push(word);
-        }
+        argv.extend(self.arguments());
     }
 }
 

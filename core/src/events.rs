@@ -160,9 +160,12 @@ impl Keyspace {
         let to_event = (KEYEVENT, channel(b"__keyevent@", event), key);
         for (kind, channel, payload) in [to_key, to_event] {
             if classes.0 & kind != 0 {
-                let (receivers, change) = self.pubsub.announce(&channel, payload);
+                let bytes_max = self.notification_bytes_max();
+                let (receivers, changes) = self.pubsub.announce(&channel, payload, bytes_max);
                 self.note_published(&channel, receivers);
-                self.keep_change(change);
+                for change in changes {
+                    self.keep_change(Some(change));
+                }
             }
         }
     }

@@ -17,6 +17,7 @@ use crate::events::Class;
 use crate::keyspace::{Keyspace, Place};
 use crate::machine::{Sink, StateMachine};
 use crate::mark::{self, Mark};
+use crate::number::parse_int;
 use crate::record::{ItemRef, KEY_OVERHEAD_BYTES, NEVER};
 use crate::reply::Reply;
 use crate::rng::Rng;
@@ -31,6 +32,15 @@ const WALK_MAX: u64 = 16_384;
 /// Under a policy that evicts, commands are let in while it makes room: so much above the limit, as a part of it, and within these bytes.
 const SLACK_PART: u64 = 16;
 const SLACK_BYTES: RangeInclusive<u64> = 8 << 20..=64 << 20;
+
+/// Keys that are compared for each key that is evicted for a large request.
+const COMPARED_FOR_REQUEST: usize = 5;
+/// Eviction for a large request stops after this many samples in a row without a key that may be evicted.
+const MISSES_MAX: usize = 256;
+/// Arguments of a request that are examined before it is charged. Keys among them are not evicted for it.
+const LEADING_ARGUMENTS: usize = 1024;
+/// Copies of a request that arrives in parts: the state's own, and that of its gateway or of a snapshot.
+pub(crate) const PART_COPIES: u64 = 2;
 
 /// `maxmemory-policy`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -140,6 +150,9 @@ pub fn words(victims: &[Victim]) -> Vec<Vec<u8>> {
 pub(crate) const EVICT: &[u8] = b"EVICT";
 /// Nor this, by which nodes tell each other what was read.
 pub(crate) const USED: &[u8] = b"USED";
+/// The call by which the leader reports that a node, given by its id in digits, has left the cluster. Its room no longer limits the
+/// others. A node that is merely down keeps its limit, because it must be able to hold the state when it returns.
+pub const REMOVED: &[u8] = b"REMOVED";
 
 /// What bounds data beside `maxmemory`.
 #[derive(Clone, Copy, Debug)]
@@ -148,11 +161,13 @@ pub(crate) struct Room {
     pub(crate) least: Option<u64>,
     /// Bytes that all data took when nothing was found that could be evicted.
     pub(crate) exhausted_at: u64,
+    /// Bytes that are charged for requests that arrive in parts.
+    pub(crate) partial_bytes: u64,
 }
 
 impl Default for Room {
     fn default() -> Self {
-        Self { least: None, exhausted_at: u64::MAX }
+        Self { least: None, exhausted_at: u64::MAX, partial_bytes: 0 }
     }
 }
 
@@ -160,7 +175,8 @@ impl Keyspace {
     /// Bytes that all data may take; none if there is no limit.
     pub(crate) fn memory_limit(&self) -> Option<u64> {
         let own = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
-        own.into_iter().chain(self.room.least).min()
+        let room = self.room.least.map(|room| room.saturating_sub(self.metadata_bytes()));
+        own.into_iter().chain(room).min()
     }
 
     /// Whether commands that may need more memory are refused.
@@ -274,6 +290,20 @@ impl Keyspace {
         found
     }
 
+    /// Samples keys and returns the one to evict for a large request: the one that was written longest ago, or that expires first. Every
+    /// replica makes the same choice, so it cannot depend on reads.
+    fn sample_for_request(&self, rng: &mut Rng, spared: &BTreeSet<&[u8]>) -> Option<Place> {
+        let keys: u64 = self.databases.iter().map(|database| database.key_count() as u64).sum();
+        let samples = (0..COMPARED_FOR_REQUEST).filter_map(|_| self.place(rng.below(keys.max(1))));
+        let by_deadline = self.settings().policy().order == Order::SoonestDeadline;
+        samples
+            .filter(|place| self.may_go(*place) && !spared.contains(self.item(*place).key))
+            .min_by_key(|place| {
+                let record = self.item(*place).record;
+                if by_deadline { record.expires_at } else { record.changed }
+            })
+    }
+
     /// Takes out a key that was chosen, unless it has changed since; whether it did.
     fn evict(&mut self, db: usize, key: &[u8], revision: u64, now: u64) -> bool {
         let Some((place, item)) = self.live(db, key, now) else { return false };
@@ -369,6 +399,45 @@ impl StateMachine {
         Reply::Int(evicted)
     }
 
+    /// Evicts about `wanted` bytes for a request that lacks at least `shortfall`, and returns the bytes that were freed. Two thirds of
+    /// the room are never evicted for one request: it may turn out not to fit anyway, and must not empty the cache first.
+    pub(crate) fn evict_for_request(
+        &mut self,
+        shortfall: u64,
+        wanted: u64,
+        body: Option<&Body<'_>>,
+        sink: &mut dyn Sink,
+    ) -> u64 {
+        let before = self.keyspace.used_bytes();
+        let kept = self.keyspace.room.least.map_or(u64::MAX, |room| room / 3 * 2);
+        let evictable = self.keyspace.stored_bytes().saturating_sub(kept).min(before);
+        if !self.evicts() || shortfall > evictable {
+            return 0;
+        }
+        let calls = body.into_iter().flat_map(calls_of);
+        let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
+        let (mut rng, mut misses) = (Rng::seeded(self.stamp.seed ^ self.keyspace.revision), 0);
+        while before - self.keyspace.used_bytes() < wanted.min(evictable) && misses < MISSES_MAX {
+            let Some(place) = self.keyspace.sample_for_request(&mut rng, &spared) else {
+                misses += 1;
+                continue;
+            };
+            misses = 0;
+            let key = self.keyspace.item(place).key.to_vec();
+            self.keyspace.remove(place);
+            self.keyspace.notify(place.db, Class::Evicted, "evicted", &key);
+            self.keyspace.commit();
+            self.statistics.evicted_keys += 1;
+            self.tell_touched(None, sink);
+            if self.keyspace.pubsub.has_published() {
+                self.gather_deliveries(sink);
+            }
+            self.deliver(sink);
+        }
+
+        before - self.keyspace.used_bytes()
+    }
+
     /// Whether what is read from now on counts for no use (CLIENT NO-TOUCH).
     pub fn look_away(&self, is_blind: bool) {
         self.keyspace.accesses.is_blind.set(is_blind);
@@ -401,10 +470,22 @@ impl StateMachine {
         Reply::Ok
     }
 
-    /// Takes note of how much the node can hold that has the least memory.
+    /// Updates the room of the smallest node, and the charge for requests that arrive in parts.
     pub(crate) fn weigh_gateways(&mut self) {
         let rooms = self.gateways.values().map(|gateway| gateway.room_bytes);
         self.keyspace.room.least = rooms.filter(|bytes| *bytes > 0).min();
+        let parts = self.gateways.values().map(|gateway| gateway.joined.len() as u64);
+        self.keyspace.room.partial_bytes = PART_COPIES * parts.sum::<u64>();
+    }
+
+    /// Applies [`REMOVED`].
+    pub(crate) fn forget_room(&mut self, node: &[u8]) -> Reply<'static> {
+        let node = parse_int(node).map(i64::unsigned_abs);
+        if let Some(gateway) = node.and_then(|node| self.gateways.get_mut(&node)) {
+            gateway.room_bytes = 0;
+            self.weigh_gateways();
+        }
+        Reply::Ok
     }
 
     /// Bytes of data that a node has said that it can hold; 0 if it has not.
@@ -413,17 +494,14 @@ impl StateMachine {
     }
 
     /// Why a request is not executed that may need more memory, when that is full: a transaction as a whole.
-    pub(crate) fn refusal_when_full<'e>(
-        &self,
-        body: &Body<'e>,
-        argv: &mut Vec<&'e [u8]>,
-    ) -> Option<ReplyError> {
+    pub(crate) fn refusal_when_full(&self, body: &Body<'_>) -> Option<ReplyError> {
         if !self.keyspace.is_full() {
             return None;
         }
-        let mut may_grow = |call: &Call<'e>| {
-            call.argv_into(argv);
-            resolve(argv).is_ok_and(|spec| spec.flags.has(Flags::DENY_OOM))
+        let may_grow = |call: &Call<'_>| {
+            // The list of all arguments is not charged yet, and a prefix identifies the command.
+            let argv: Vec<&[u8]> = call.arguments().take(LEADING_ARGUMENTS).collect();
+            resolve(&argv).is_ok_and(|spec| spec.flags.has(Flags::DENY_OOM))
         };
         match body {
             Body::Command(call) => may_grow(call).then(|| self.out_of_memory()),
@@ -438,4 +516,13 @@ impl StateMachine {
             Body::Unblock { .. } => None,
         }
     }
+}
+
+fn calls_of<'e>(body: &Body<'e>) -> impl Iterator<Item = Call<'e>> + use<'e> {
+    let (single, several) = match body {
+        Body::Command(call) => (Some(*call), None),
+        Body::Transaction(transaction) => (None, Some(transaction.calls())),
+        Body::Unblock { .. } => (None, None),
+    };
+    single.into_iter().chain(several.into_iter().flatten())
 }

@@ -154,7 +154,8 @@ impl Library {
         Self::new(text, functions).ok()
     }
 
-    fn bytes(&self) -> usize {
+    /// Estimated bytes of the library.
+    pub(crate) fn bytes(&self) -> usize {
         self.record.len() + OVERHEAD_BYTES * (1 + self.functions.len())
     }
 }
@@ -193,6 +194,13 @@ pub(crate) struct Libraries {
     /// Names of functions, in lower case, with the libraries that they are of, and their places there.
     functions: BTreeMap<String, (Arc<Library>, usize)>,
     bytes: usize,
+}
+
+impl Change {
+    /// Estimated bytes of the library that the change keeps.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.len() + self.1.as_ref().map_or(0, |library| library.bytes())
+    }
 }
 
 impl Libraries {

@@ -4,6 +4,7 @@ use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::budget::grow;
 use crate::canary::{Canary, is_planted};
 use crate::entry::{Parcel, Part};
 use crate::machine::GatewayState;
@@ -12,6 +13,26 @@ use crate::mark::{self, Mark};
 /// Bytes of a batch that comes in parts; nothing of a longer one is executed. The gateways refuse larger requests
 /// before they number them.
 const JOINED_BYTES_MAX: usize = 1 << 30;
+
+/// Why the parts of a request were discarded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Dropped {
+    /// The gateway's session expired.
+    Expired,
+    /// The request did not fit into memory.
+    TooLarge,
+}
+
+impl Dropped {
+    /// Reads the reason from [`Gateway::flags`].
+    pub(crate) const fn of_flags(flags: u8) -> Option<Self> {
+        match flags & 0b101 {
+            0 => None,
+            1 => Some(Self::Expired),
+            _ => Some(Self::TooLarge),
+        }
+    }
+}
 
 /// A gateway, and the batch of it that has come in part.
 #[derive(Clone, Debug)]
@@ -23,7 +44,7 @@ pub(crate) struct Gateway {
     pub(crate) room_bytes: u64,
     pub(crate) joined: Vec<u8>,
     /// Parts of that batch were dropped: nothing of it is executed.
-    pub(crate) dropped: bool,
+    pub(crate) dropped: Option<Dropped>,
     /// The leader does not hear it: its waiters are passed over.
     pub(crate) is_away: bool,
 }
@@ -31,44 +52,59 @@ pub(crate) struct Gateway {
 impl Gateway {
     pub(crate) fn new(state: GatewayState, announced: String) -> Self {
         let joined = Vec::new();
-        Self { state, announced, room_bytes: 0, joined, dropped: false, is_away: false }
+        Self { state, announced, room_bytes: 0, joined, dropped: None, is_away: false }
     }
 
-    /// The batch that ends with this parcel, empty while parts are missing; none if some of it was dropped.
-    pub(crate) fn join<'p>(&mut self, parcel: &Parcel<'p>) -> Option<Cow<'p, [u8]>> {
+    /// The batch that ends with this parcel, empty while parts are missing. `fits` says whether there is memory for the parcel.
+    ///
+    /// # Errors
+    /// This is the last part of a batch of which some part was discarded.
+    pub(crate) fn join<'p>(
+        &mut self,
+        parcel: &Parcel<'p>,
+        fits: bool,
+    ) -> Result<Cow<'p, [u8]>, Dropped> {
         if parcel.part == Part::Whole {
-            (self.joined, self.dropped) = (Vec::new(), false);
-            return Some(Cow::Borrowed(parcel.bytes));
+            (self.joined, self.dropped) = (Vec::new(), None);
+            return Ok(Cow::Borrowed(parcel.bytes));
         }
-        if self.joined.len() + parcel.bytes.len() > JOINED_BYTES_MAX {
-            self.drop_parts();
+        if !fits || self.joined.len() + parcel.bytes.len() > JOINED_BYTES_MAX {
+            (self.joined, self.dropped) = (Vec::new(), self.dropped.or(Some(Dropped::TooLarge)));
         }
-        if !self.dropped {
+        if self.dropped.is_none() {
+            grow(&mut self.joined, parcel.bytes.len());
             self.joined.extend_from_slice(parcel.bytes);
         }
         if parcel.part == Part::More {
-            return Some(Cow::Borrowed(&[]));
+            return Ok(Cow::Borrowed(&[]));
         }
         mark::reached(Mark::PartsJoined);
-        if core::mem::take(&mut self.dropped) {
-            return None;
+        if let Some(dropped) = self.dropped.take() {
+            return Err(dropped);
         }
         let joined = if is_planted(Canary::PartsKept) {
             self.joined.clone()
         } else {
             core::mem::take(&mut self.joined)
         };
-        Some(Cow::Owned(joined))
+        Ok(Cow::Owned(joined))
     }
 
     /// What is so or not, as digest and snapshots have it.
     pub(crate) fn flags(&self) -> u8 {
-        u8::from(self.dropped) | u8::from(self.is_away) << 1
+        let dropped = match self.dropped {
+            None => 0,
+            Some(Dropped::Expired) => 1,
+            Some(Dropped::TooLarge) => 0b100,
+        };
+        dropped | u8::from(self.is_away) << 1
     }
 
     /// Forgets what has come of a batch in parts.
     pub(crate) fn drop_parts(&mut self) {
-        self.dropped |= !self.joined.is_empty();
+        if !self.joined.is_empty() {
+            self.dropped = Some(Dropped::Expired);
+        }
         self.joined = Vec::new();
     }
 }

@@ -5,6 +5,7 @@ mod bookkeeping;
 mod changing;
 mod ending;
 mod libraries;
+mod memory;
 mod people;
 mod prefetching;
 mod renaming;
@@ -16,6 +17,7 @@ mod uses;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
+use alloc::rc::Rc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
@@ -24,6 +26,7 @@ use core::ops::Range;
 use crate::access::DATABASES;
 use crate::accesses::Accesses;
 use crate::acl::Acl;
+use crate::budget::Budget;
 use crate::canary::{Canary, is_planted};
 use crate::collections::{Grave, Journal};
 use crate::deletions::Deletions;
@@ -39,7 +42,7 @@ use crate::reclaim::{self, Reclaim};
 use crate::record::{INLINE_STRING_MAX, Inline, ItemRef, Record, RecordRef, Value, ValueRef};
 use crate::scripts::Scripts;
 use crate::settings::Settings;
-use crate::slot::SlotMut;
+use crate::slot::{Removal, SlotMut};
 use crate::slots::{KEYS_PER_DATABASE, Slots};
 use crate::snapshot::{Frozen, Written};
 use crate::stamp::UnixMillis;
@@ -47,6 +50,7 @@ use crate::telling::Telling;
 use crate::undo::{Kept, Undo, UndoList};
 use crate::waiters::Waiters;
 use crate::work::Work;
+pub(crate) use memory::Limits;
 pub(crate) use prefetching::Intent;
 pub use prefetching::PREFETCHED_KEYS_MAX;
 use prefetching::Prefetched;
@@ -56,6 +60,8 @@ pub(crate) use rewinding::Start;
 /// Revisions count from this time on, the beginning of 2025, and more of them in each millisecond than there can be.
 const FENCED_FROM: u64 = 1_735_689_600_000;
 const REVISION_BITS: u32 = 10;
+/// Bytes of the buffer for digest terms that are kept between requests.
+const SCRATCH_BYTES_KEPT: usize = 64 << 10;
 /// All bytes of a value.
 const WHOLE: (usize, usize) = (0, usize::MAX);
 
@@ -85,6 +91,11 @@ pub(crate) struct Keyspace {
     pub(crate) revision: u64,
     /// Whether the command being applied has raised the revision.
     touched: bool,
+    /// The first revision of the running request, or of the script that runs in it; `u64::MAX` until that changes something.
+    first_revision: u64,
+    /// The sum of the databases' `used_bytes`.
+    used_bytes: u64,
+    pub(crate) budget: Rc<Budget>,
     pub(crate) scripts: Scripts,
     pub(crate) libraries: Libraries,
     settings: Settings,
@@ -96,7 +107,7 @@ pub(crate) struct Keyspace {
     undo: UndoList,
     /// What it needs of trees that were changed in place.
     journal: Journal,
-    /// Hashes of strings that the command being applied has changed in part: its undo list needs all that became of them.
+    /// Hashes of strings that the running request has changed in part: its undo list needs all that became of them.
     edited: BTreeSet<u64>,
     /// Values that it has given other names.
     moved: Moved,
@@ -238,6 +249,9 @@ impl Keyspace {
             hash_key: [0, 0],
             revision: 0,
             touched: false,
+            first_revision: u64::MAX,
+            used_bytes: 0,
+            budget: Rc::default(),
             scripts: Scripts::default(),
             libraries: Libraries::default(),
             settings: Settings::default(),
@@ -301,8 +315,15 @@ impl Keyspace {
 
     // ---- the frame around each command -----------------------------------------------------------------
 
-    /// A command has ended: its changes stand, and what they replaced is freed.
+    /// Ends a command. The next command of the same request gets a revision of its own.
+    pub(crate) const fn end_command(&mut self) {
+        self.touched = false;
+    }
+
+    /// Ends a request: its changes stand, and the values that they replaced are freed.
     pub(crate) fn commit(&mut self) {
+        let mut has_removals = false;
+        self.reclaim.note_unfreed(self.undo.bytes());
         let keeps_flushed = self.is_frozen && !is_planted(Canary::SnapshotLosesFlushed);
         for undo in self.undo.drain() {
             match undo {
@@ -312,9 +333,18 @@ impl Keyspace {
                 }
                 Undo::Flushed { old, .. } => self.reclaim.raze(*old),
                 Undo::Replaced { old, .. } => old.value.bury(&mut self.reclaim.grave),
-                Undo::Removed { old, .. } => old.record.value.bury(&mut self.reclaim.grave),
+                Undo::Removed(_) => has_removals = true,
                 _ => {}
             }
+        }
+        if has_removals {
+            self.undo.drain_removals(&mut |Removal { db, item, .. }| {
+                self.deletions.push(db, hash_of(self.hash_key, &item.key), item.record.changed);
+                item.record.value.bury(&mut self.reclaim.grave);
+            });
+        }
+        if self.scratch.len() > SCRATCH_BYTES_KEPT {
+            self.scratch = Vec::new();
         }
         self.undo.shrink();
         self.journal.commit(&mut self.reclaim.grave);
@@ -322,9 +352,9 @@ impl Keyspace {
             self.edited.clear();
             self.moved.clear();
         }
-        self.deletions.settle();
+        self.pubsub.commit();
         self.telling.touches.settle();
-        self.touched = false;
+        (self.touched, self.first_revision) = (false, u64::MAX);
         self.reclaim.settle();
     }
 
@@ -336,6 +366,7 @@ impl Keyspace {
     /// Leaves no key.
     pub(crate) fn give_up_keys(&mut self) {
         self.databases.iter_mut().for_each(|database| self.reclaim.raze(core::mem::take(database)));
+        self.used_bytes = 0;
     }
 
     /// Takes what nobody needs any more, to free it in steps.
@@ -354,7 +385,10 @@ impl Keyspace {
     pub(crate) fn touch(&mut self) -> u64 {
         if !self.touched {
             self.touched = true;
-            self.undo.push(Undo::Revision(self.revision));
+            if self.first_revision == u64::MAX {
+                self.undo.push(Undo::Revision(self.revision));
+                self.first_revision = self.revision + 1;
+            }
             self.revision += 1;
         }
         self.revision
@@ -460,9 +494,9 @@ impl Keyspace {
         }
     }
 
-    /// Whether a value came with the command being applied: whatever it is, what undoes the command needs none but the one before.
+    /// Whether the running request or script has created a value. A rollback then needs only the value from before it.
     fn is_passing<'k>(&self, db: usize, granted: u64, key: impl FnOnce() -> &'k [u8]) -> bool {
-        granted == self.revision && {
+        granted >= self.first_revision && {
             let key = key();
             !self.moved.has(db, key) && !self.edited.contains(&hash_of(self.hash_key, key))
         }
@@ -479,27 +513,18 @@ impl Keyspace {
             self.reclaim.settle(); // a script may do so a million times
         } else {
             if !self.moved.is_empty() {
-                self.moved.settle(place.db, key());
+                let key = key().into();
+                self.list_renamed(place.db, key, false);
             }
             self.undo.push(Undo::Replaced { place, old, kept });
         }
     }
 
-    /// Deterministic estimate of the bytes that all data takes, with what the command being applied keeps to be undone.
-    pub(crate) fn held_bytes(&self) -> u64 {
-        self.used_bytes() + self.undo.bytes()
-    }
-
-    /// The same of what is kept only because a snapshot under way has yet to write it.
+    /// Estimated bytes of the old values that a snapshot in progress has yet to write.
     pub(crate) fn frozen_bytes(&self) -> u64 {
         let frozen = |database: &Database| database.frozen.as_ref().map_or(0, |kept| kept.bytes());
         let flushed = self.flushed.iter().map(|database| database.used_bytes + frozen(database));
         self.databases.iter().map(frozen).chain(flushed).sum()
-    }
-
-    /// The same of the data alone.
-    pub(crate) fn used_bytes(&self) -> u64 {
-        self.databases.iter().map(Database::used_bytes).sum()
     }
 
     /// A key that somebody waits for may have something for them.
@@ -539,16 +564,19 @@ impl Keyspace {
         let revision = self.touch();
         let mut old = self.take_out(place);
         self.tell_change(&old.key);
-        let (_, hash) = self.address(&old.key);
+
         if self.is_passing(place.db, old.record.granted, || &old.key) {
             core::mem::take(&mut old.record.value).bury(&mut self.reclaim.grave);
             self.reclaim.settle();
         }
-        self.moved.settle(place.db, &old.key);
+        if !self.moved.is_empty() {
+            self.list_renamed(place.db, old.key.clone(), false);
+        }
         self.signal_gone(place.db, &old.key);
-        self.deletions.push(place.db, hash, old.record.changed);
+
         let deleted_at = self.databases[place.db].set_deleted_at(place.slot, revision);
-        self.undo.push(Undo::Removed { place, old, deleted_at });
+        let Place { db, slot, position } = place;
+        self.undo.push_removal(Removal { db, slot, position, deleted_at, item: old });
     }
 
     /// Moves a deadline; `granted` stays.
@@ -595,9 +623,16 @@ impl Keyspace {
         slot.set_facts(place.position, (expires_at, revision, revision));
         self.join(place, (from, to), left);
         if !is_passing {
-            self.edited.insert(hash);
+            let is_first = self.edited.insert(hash);
             let offset = offset.min(length);
-            self.undo.push(Undo::Overwritten { place, facts, length, offset, bytes: kept });
+            self.undo.push(Undo::Overwritten {
+                place,
+                facts,
+                length,
+                offset,
+                bytes: kept,
+                is_first,
+            });
         }
         new_length
     }
@@ -612,7 +647,9 @@ impl Keyspace {
         let empty = Database { flushed_at: revision, swapped_at, ..Database::default() };
         let old = core::mem::replace(&mut self.databases[db], empty);
         self.reclaim.note(KEYS_PER_DATABASE, 0);
-        self.undo.push(Undo::Flushed { db, old: Box::new(old) });
+        self.used_bytes -= old.used_bytes;
+        let is_repeated = old.flushed_at >= self.first_revision;
+        self.undo.push(Undo::Flushed { db, old: Box::new(old), is_repeated });
         let waited_for = self.waiters.ending_in(db);
         self.work.build(waited_for.len());
         waited_for.iter().for_each(|key| self.signal(db, key));

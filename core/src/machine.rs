@@ -4,26 +4,25 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cell::Cell;
 
-use crate::access::{DATABASES, Txn, View};
-use crate::acl::{Changed, Context, Denial, Origin, Users, check_first_state};
-use crate::blocking::{Blocking, nothing_came};
+use crate::access::{DATABASES, View, temporary_bytes};
+use crate::acl::{Changed, Denial, Users, check_first_state};
+use crate::admission::{LocalLimits, READ_TOO_LARGE};
 use crate::canary::{Canary, is_planted};
 use crate::commands::args::Args;
 use crate::commands::{CommandSpec, ReadHandler, resolve};
-use crate::entry::{
-    self, Body, By, Call, EntryError, Op, Parcel, Part, Request, Transaction, Watched,
-};
+use crate::entry::{self, By, EntryError, Op, Parcel, Part, Watched};
 use crate::error::{ReplyError, Result};
 use crate::gateway::Gateway;
 pub use crate::keyspace::PREFETCHED_KEYS_MAX;
 use crate::keyspace::{Intent, Keyspace};
-use crate::mark::{self, Mark};
+use crate::own_calls::Deferred;
 use crate::pubsub::{Delivery, Subscriber};
 use crate::record::NEVER;
 use crate::reply::Reply;
 use crate::rng::Rng;
-use crate::script::{ScriptEngine, Surroundings};
+use crate::script::Surroundings;
 use crate::scrub::{Decay, Scrub};
 pub use crate::snapshot::SnapshotError;
 use crate::snapshot::{Encoding, Restoring};
@@ -34,6 +33,10 @@ use crate::waiters::Source;
 
 /// Due keys deleted per entry at the most; those left are logically absent and go with the next entries.
 const EXPIRED_PER_ENTRY_MAX: usize = 1000;
+/// Capacity for messages that is kept between requests.
+const DELIVERIES_KEPT: usize = 1024;
+/// A read of just a name and a key, such as GET, is not charged for its arguments, because it does not copy them.
+const UNCHARGED_ARGUMENTS_MAX: usize = 2;
 
 /// How [`StateMachine::digest`] is formed. Another way has another number: digests of different releases may not be comparable.
 pub const DIGEST_VERSION: u32 = 5;
@@ -58,13 +61,16 @@ pub trait Sink {
     fn ran(&mut self, _ran: &Ran<'_>) {}
     /// The reply that follows is that of a transaction.
     fn committed(&mut self) {}
+    /// A request of a wanted gateway was rolled back with this error. Its reply follows.
+    fn rolled_back(&mut self, _error: &ReplyError) {}
     /// That request waits for a key: its reply comes later, as `served`.
     fn blocked(&mut self, _sequence: u64, _position: u32) {}
     /// A command that has waited ends with this error. Its outcome follows.
     fn failed(&mut self, _spec: &'static CommandSpec, _error: &ReplyError) {}
     /// The outcome of a request that has waited.
     fn served(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
-    /// A client of a wanted gateway is subscribed to nothing any more, for its gateway was given up: it misses messages from here on.
+    /// A subscriber of a wanted gateway misses messages: its gateway's session has expired, or a request has produced more keyspace
+    /// notifications than fit into memory.
     fn cut_off(&mut self, _subscriber: Subscriber) {}
     /// A client of a wanted gateway is subscribed to what was published. It hears of it behind the reply of the request that has published
     /// it, as in Redis 7.2 and later: a client that reads one reply for each command gets that first.
@@ -184,7 +190,14 @@ pub struct StateMachine {
     pub(crate) gateways: BTreeMap<u64, Gateway>,
     pub(crate) statistics: Statistics,
     /// Messages that the request being applied has published, for the clients of wanted gateways.
-    deliveries: Vec<Delivery>,
+    pub(crate) deliveries: Vec<Delivery>,
+    /// Effects of the running request that cannot be undone, and so happen after it has committed.
+    pub(crate) deferred: Deferred,
+    pub(crate) local_limits: LocalLimits,
+    /// Bytes that a read may allocate on this node.
+    pub(crate) read_bytes_max: Cell<u64>,
+    /// The total of the budget when the last request or read began.
+    pub(crate) charged_from: Cell<u64>,
     /// Set when an entry failed half-way.
     failed: Option<EntryError>,
     /// A snapshot that is being written between entries.
@@ -211,6 +224,10 @@ impl StateMachine {
             gateways: BTreeMap::new(),
             statistics: Statistics::default(),
             deliveries: Vec::new(),
+            deferred: Deferred::default(),
+            local_limits: LocalLimits::default(),
+            read_bytes_max: Cell::new(u64::MAX),
+            charged_from: Cell::new(0),
             failed: None,
             encoding: None,
             scrub: Scrub::default(),
@@ -258,7 +275,7 @@ impl StateMachine {
         let ended = self.keyspace.end_due_fields(self.stamp.time.0, left);
         self.statistics.expired_fields += ended as u64;
         self.tell_touched(None, sink);
-        if self.keyspace.pubsub.has_published() {
+        if self.keyspace.pubsub.has_published() || self.keyspace.pubsub.has_missed() {
             self.keyspace.commit();
             self.gather_deliveries(sink);
             self.deliver(sink);
@@ -341,6 +358,7 @@ impl StateMachine {
             let room_bytes = self.gateways.get(&node).map_or(0, |gateway| gateway.room_bytes);
             let gateway = Gateway::new(state, String::from(announced));
             self.gateways.insert(node, Gateway { room_bytes, ..gateway });
+            self.weigh_gateways();
             self.forget_waiters(node, sink);
             if !is_planted(Canary::SubscriptionsOutlive) {
                 self.keyspace.pubsub.remove_node(node); // its clients were those of an earlier incarnation
@@ -357,181 +375,13 @@ impl StateMachine {
             return;
         };
         gateway.drop_parts();
-        gateway.room_bytes = 0; // whoever is gone for good must not bound the others
+
         self.weigh_gateways();
         self.forget_waiters(node, sink);
         let gone = self.keyspace.pubsub.remove_node(node);
         if sink.wants(node, incarnation) {
             gone.into_iter().for_each(|subscriber| sink.cut_off(subscriber));
         }
-    }
-
-    pub(crate) fn request<'e>(
-        &mut self,
-        request: &Request<'e>,
-        origin: Origin<'_>,
-        argv: &mut Vec<&'e [u8]>,
-        surroundings: &mut dyn Surroundings,
-        sink: &mut dyn Sink,
-    ) -> Handled {
-        if self.stamp.time > request.latest && !is_planted(Canary::LatestIgnored) {
-            self.statistics.too_late += 1;
-            mark::reached(Mark::TooLate);
-            return Handled::Outcome(Outcome::TooLate);
-        }
-        self.statistics.requests += 1;
-        let is_client = request.client != entry::NODE_ITSELF;
-        let refusal = is_client.then(|| self.refusal_when_full(&request.body, argv)).flatten();
-        if let Some(refusal) = refusal {
-            self.statistics.refused_full += 1;
-            return Handled::Outcome(Outcome::Reply(Reply::Error(refusal)));
-        }
-        let reply = match request.body {
-            Body::Command(call) => match self.call(&call, origin, argv, surroundings, sink) {
-                Blocking::Done(reply) => reply,
-                Blocking::Wait(wait) => {
-                    let by = origin.by.map(|by| by.user);
-                    self.begin_to_wait((origin.source, by), usize::from(call.db), argv, &wait);
-                    return Handled::Waits;
-                }
-            },
-            Body::Transaction(transaction) => {
-                let reply = self.transaction(&transaction, origin, argv, surroundings, sink);
-                if origin.wanted {
-                    sink.committed();
-                }
-                reply
-            }
-            Body::Unblock { client, how } => {
-                self.unblock_by(origin.attempt(), origin.source, client, how, sink)
-            }
-        };
-        Handled::Outcome(Outcome::Reply(reply))
-    }
-
-    fn transaction<'e>(
-        &mut self,
-        transaction: &Transaction<'e>,
-        origin: Origin<'_>,
-        argv: &mut Vec<&'e [u8]>,
-        surroundings: &mut dyn Surroundings,
-        sink: &mut dyn Sink,
-    ) -> Reply<'static> {
-        let holds = transaction.watches().all(|watch| {
-            self.holds(usize::from(watch.db), watch.key, watch.present, watch.revision)
-        });
-        if !holds && !is_planted(Canary::WatchesIgnored) {
-            mark::reached(Mark::ExecAborted);
-            return Reply::NilArray;
-        }
-        let mut rng = Rng::seeded(origin.seed);
-        let mut replies = Vec::new();
-        for call in transaction.calls() {
-            let origin = Origin { seed: rng.next(), context: Context::Multi, ..origin };
-            let reply = match self.call(&call, origin, argv, surroundings, sink) {
-                Blocking::Done(reply) => reply,
-                Blocking::Wait(_) => nothing_came(argv),
-            };
-            if origin.wanted {
-                replies.push(reply); // together they may be longer than any node but the client's has to bear
-            }
-        }
-        Reply::Array(replies)
-    }
-
-    /// Whether a watched key has not changed since `revision`.
-    fn holds(&self, db: usize, key: &[u8], present: bool, revision: u64) -> bool {
-        let Some(database) = self.keyspace.databases.get(db) else { return false };
-        if database.swapped_at > revision {
-            return false;
-        }
-        if !present && self.keyspace.was_there_since(db, key, revision) {
-            return false;
-        }
-        let Some(place) = self.keyspace.find(db, key) else {
-            return !present || is_planted(Canary::WatchMissesExpiry);
-        };
-        // A key that is due and not yet deleted is missing; made after the watch, it was a change all the same.
-        let record = self.keyspace.item(place).record;
-        let now = self.stamp.time.0;
-        // Of a hash whose fields have ended, and are not all taken out, nobody knows what it was.
-        let is_ending = record.value.as_timed().is_some_and(|timed| timed.has_ended(now));
-        present == record.is_live(now) && record.changed <= revision && !is_ending
-    }
-
-    /// One command, contained: a panic becomes its error reply, and its writes are undone.
-    fn call<'e>(
-        &mut self,
-        call: &Call<'e>,
-        origin: Origin<'_>,
-        argv: &mut Vec<&'e [u8]>,
-        surroundings: &mut dyn Surroundings,
-        sink: &mut dyn Sink,
-    ) -> Blocking {
-        call.argv_into(argv);
-        let db = usize::from(call.db);
-        if db >= DATABASES {
-            return Blocking::Done(Reply::Error(ReplyError::fixed("ERR DB index is out of range")));
-        }
-        let spec = match resolve(argv) {
-            Ok(spec) => spec,
-            Err(error) => {
-                let attempt = origin.attempt();
-                let own = self.own_call(origin.source, db, attempt, argv, surroundings, sink);
-                return Blocking::Done(own.unwrap_or(Reply::Error(error)));
-            }
-        };
-        if !origin.wanted && spec.reader(argv).is_some() && !self.hears_misses() {
-            return Blocking::Done(Reply::Nil); // nobody here hears it, and it changes nothing
-        }
-        if self.keyspace.is_guarded(origin.by)
-            && let Err(refusal) = self.keyspace.permit(origin.attempt(), spec, argv)
-        {
-            return Blocking::Done(Reply::Error(refusal));
-        }
-        let run = Run { by: origin.by, spec, db, seed: origin.seed, source: origin.source };
-        let mut outcome = self.execute(run, argv, surroundings, sink);
-        if let Ok(Blocking::Done(Reply::Set(members))) = &mut outcome
-            && is_planted(Canary::OrderOfReplica)
-        {
-            let by = self.statistics.requests as usize % members.len().max(1);
-            members.rotate_left(by);
-        }
-        let outcome = outcome.unwrap_or_else(|error| Blocking::Done(Reply::Error(error)));
-        self.tell(run, argv, &outcome, origin.wanted.then_some(sink));
-        outcome
-    }
-
-    /// Runs a command in the net.
-    pub(crate) fn execute(
-        &mut self,
-        run: Run<'_>,
-        argv: &[&[u8]],
-        surroundings: &mut dyn Surroundings,
-        sink: &dyn Sink,
-    ) -> Result<Blocking> {
-        let Run { by, spec, db, seed, source } = run;
-        let caller = Subscriber { node: source.node, client: source.client };
-        let (mut outcome, now) = (None, self.stamp.time);
-        let own = is_planted(Canary::SeedOfReplica).then_some(self.statistics.requests);
-        let seed = seed ^ own.unwrap_or(0);
-        let keyspace = &mut self.keyspace;
-        let ended = surroundings.contain(&mut |engine: &mut dyn ScriptEngine| {
-            let mut txn = Txn::new(keyspace, db, now, (seed, caller, by), engine);
-            outcome = Some(txn.run_blocking(spec, argv));
-        });
-        if !ended {
-            self.keyspace.roll_back(0);
-            self.keyspace.commit();
-            self.statistics.contained_panics += 1;
-            let text = "ERR internal error: the command was stopped and nothing of it was applied";
-            return Err(ReplyError::fixed(text));
-        }
-        self.keyspace.commit();
-        if self.keyspace.pubsub.has_published() {
-            self.gather_deliveries(sink);
-        }
-        outcome.expect("the net runs its work exactly once")
     }
 
     /// Messages of a command that stands: for those of this node's clients who are subscribed just now.
@@ -545,7 +395,8 @@ impl StateMachine {
 
     #[inline]
     pub(crate) fn deliver(&mut self, sink: &mut dyn Sink) {
-        if !self.deliveries.is_empty() || self.keyspace.acl.has_news() {
+        let has_news = self.keyspace.acl.has_news() || self.keyspace.pubsub.has_missed();
+        if !self.deliveries.is_empty() || has_news {
             self.deliver_all(sink);
         }
     }
@@ -566,6 +417,13 @@ impl StateMachine {
                     sink.message(Subscriber { node, client }, &message);
                 }
                 sink.message(Subscriber { node, client }, &message);
+            }
+        }
+        self.deliveries.shrink_to(DELIVERIES_KEPT);
+        for subscriber in self.keyspace.pubsub.take_missed() {
+            let gateway = self.gateway(subscriber.node);
+            if gateway.is_some_and(|gateway| sink.wants(subscriber.node, gateway.incarnation)) {
+                sink.cut_off(subscriber);
             }
         }
     }
@@ -608,7 +466,16 @@ impl StateMachine {
     ) -> ReadOutcome<'a> {
         let lookups = self.lookups();
         let view = self.view(db, clock, seed);
+        let budget = view.budget();
+        budget.start(0, self.read_bytes_max.get());
+        self.charged_from.set(0);
+        if argv.len() > UNCHARGED_ARGUMENTS_MAX && !budget.admits(temporary_bytes(argv)) {
+            return ReadOutcome::Reply(Reply::Error(READ_TOO_LARGE));
+        }
         let reply = handler(&view, Args::new(argv)).unwrap_or_else(Reply::Error);
+        if budget.is_exceeded() {
+            return ReadOutcome::Reply(Reply::Error(READ_TOO_LARGE));
+        }
         match self.overdue() {
             Some(at) => {
                 self.keyspace.telling.forget_lookups(lookups); // it looks again
@@ -649,20 +516,27 @@ impl StateMachine {
     pub fn begin_snapshot(&mut self) -> u64 {
         self.encoding = Some(Encoding::new(self));
         self.keyspace.freeze();
+        self.renew_snapshot_allowance();
         self.applied
     }
 
     /// The next `budget` bytes (about; 256 KiB and a key at the most, but that the first have what has come of batches in parts) of the
-    /// snapshot under way, and whether they are the last. None if no snapshot is under way.
+    /// snapshot under way, and whether they are the last. None if no snapshot is under way, or if it was abandoned to free memory.
     ///
     /// # Errors
     /// What was written down is not what memory has to hold. The snapshot is given up, and its last bytes never come.
     pub fn step_snapshot(&mut self, budget: usize) -> Option<Result<(Vec<u8>, bool), Decay>> {
+        if self.keyspace.has_snapshot_overflowed() {
+            self.abandon_snapshot_for_memory();
+        }
         let step = self.encoding.as_mut()?.step_frozen(&mut self.keyspace, budget);
         match step {
             Err(_) => self.abandon_snapshot(),
-            Ok((_, true)) => self.encoding = None,
-            Ok(_) => {}
+            Ok((_, true)) => {
+                self.encoding = None;
+                self.local_limits.note_snapshot_written();
+            }
+            Ok(_) => self.renew_snapshot_allowance(),
         }
         Some(step)
     }

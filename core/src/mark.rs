@@ -165,6 +165,7 @@ marks! {
     // What commands do.
     Evicted Designed "evicted" "Memory was full, and keys had to go.";
     NothingToEvict Designed "nothing-to-evict" "Memory was full, and no key was found that may go.";
+    OverBudget Designed "over-budget" "A request exceeded its memory budget and was rolled back.";
     VictimSpared Designed "victim-spared" "A key that was to be evicted had changed meanwhile, and stayed.";
     ExpiredAtDeadline Common "expired-at-deadline" "A key ended in the very millisecond of its deadline.";
     ExecAborted Common "exec-aborted" "A watched key had changed, and EXEC did nothing.";

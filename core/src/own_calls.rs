@@ -1,16 +1,19 @@
 //! What only a gateway can have said in the log, in words that name no command of the core: clients say them to their gateway, which looks
 //! at them first (`server/src/settings.rs`, `permission.rs`, `blocking.rs`). CONFIG SET of what all nodes know, changes of ACL users, and
-//! CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT and USED, which no client says.
+//! CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT, USED and REMOVED, which no client
+//! sends.
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use crate::acl::{Asked, Attempt};
+use crate::admission::Panicked;
 use crate::blocking::Blocking;
 use crate::canary::{Canary, is_planted};
 use crate::commands::config::{self, ANNOUNCED, ROOM};
 use crate::commands::{Arity, CommandSpec, Docs, Flags, Group, Keys, acl};
 use crate::entry::Unblock;
-use crate::eviction::{EVICT, USED};
+use crate::eviction::{EVICT, REMOVED, USED};
 use crate::machine::{Run, Sink, StateMachine};
 use crate::number::parse_int;
 use crate::reply::Reply;
@@ -27,6 +30,27 @@ static UNBLOCK: CommandSpec<()> = CommandSpec {
     docs: Docs { summary: "", syntax: "", since: "5.0.0", complexity: "" },
 };
 
+/// Effects of a request that the undo list cannot reverse. They happen once the request has committed.
+#[derive(Debug, Default)]
+pub(crate) struct Deferred {
+    /// Blocked requests to end, by their numbers.
+    unblocked: BTreeMap<u64, Unblock>,
+    /// The gateway's new client address.
+    announced: Option<String>,
+    /// Bytes of data that the gateway's node can hold.
+    room_bytes: Option<u64>,
+}
+
+impl Deferred {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.unblocked.is_empty() && self.announced.is_none() && self.room_bytes.is_none()
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
 impl StateMachine {
     /// Runs it; none if it is nothing of that kind.
     pub(crate) fn own_call(
@@ -37,39 +61,44 @@ impl StateMachine {
         argv: &[&[u8]],
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
-    ) -> Option<Reply<'static>> {
+    ) -> Result<Option<Reply<'static>>, Panicked> {
         if let [b"CLIENT", b"UNBLOCK", client, how] = argv {
-            let client = u64::try_from(parse_int(client)?).ok()?;
+            let client = parse_int(client).and_then(|client| u64::try_from(client).ok());
             let how = if *how == b"ERROR" { Unblock::Error } else { Unblock::Timeout };
-            return Some(self.unblock_by(attempt, source, client, how, sink));
+            return Ok(client.map(|client| self.unblock_by(attempt, source, client, how)));
         }
         if let [EVICT, pairs @ ..] = argv {
-            return Some(self.evict(db, pairs, sink));
+            return Ok(Some(self.evict(db, pairs, sink)));
+        }
+        if let [REMOVED, node] = argv {
+            return Ok(Some(self.forget_room(node)));
         }
         if let [USED, pairs @ ..] = argv {
-            return Some(self.hear_of_uses(db, pairs));
+            return Ok(Some(self.hear_of_uses(db, pairs)));
         }
-        let spec = acl::resolve(argv).or_else(|| config::resolve(argv))?;
+        let Some(spec) = acl::resolve(argv).or_else(|| config::resolve(argv)) else {
+            return Ok(None);
+        };
         if self.keyspace.is_guarded(attempt.by) {
             let asked = Asked::new(Group::Server, spec, None, argv);
             if let Err(refusal) = self.keyspace.permit_asked(attempt, &asked) {
-                return Some(Reply::Error(refusal));
+                return Ok(Some(Reply::Error(refusal)));
             }
         }
         let run = Run { by: None, spec, db: 0, seed: 0, source };
         let is_own = || sink.wants(source.node, source.incarnation);
         if is_planted(Canary::SettingOfOneNode) && !is_own() {
-            return Some(Reply::Ok);
+            return Ok(Some(Reply::Ok));
         }
-        let outcome = self.execute(run, argv, surroundings, sink);
+        let outcome = self.execute(run, argv, surroundings, sink)?;
         let set = outcome.map(|blocking| match blocking {
             Blocking::Done(reply) => reply,
             Blocking::Wait(_) => Reply::Nil, // it never does
         });
         if set == Ok(Reply::Ok) && spec.name == "CONFIG|SET" {
-            self.announce(source.node, argv);
+            self.announce(argv);
         }
-        Some(set.unwrap_or_else(Reply::Error))
+        Ok(Some(set.unwrap_or_else(Reply::Error)))
     }
 
     /// CLIENT UNBLOCK, if whoever says it still may. That a connection is gone its gateway says, and asks nobody.
@@ -79,7 +108,6 @@ impl StateMachine {
         source: Source,
         client: u64,
         how: Unblock,
-        sink: &mut dyn Sink,
     ) -> Reply<'static> {
         if how != Unblock::Gone && self.keyspace.is_guarded(attempt.by) {
             let asked = Asked::new(Group::Connection, &UNBLOCK, None, &[b"CLIENT", b"UNBLOCK"]);
@@ -87,20 +115,38 @@ impl StateMachine {
                 return Reply::Error(refusal);
             }
         }
-        Reply::flag(self.unblock((source.node, source.incarnation), client, how, sink))
+        let mut was_blocked = false;
+        for number in self.waiters_of((source.node, source.incarnation), client) {
+            was_blocked |= !self.deferred.unblocked.contains_key(&number);
+            self.deferred.unblocked.entry(number).or_insert(how);
+        }
+        Reply::flag(was_blocked)
     }
 
     /// Where clients find the gateway from now on, and how much its node can hold, if it says so.
-    fn announce(&mut self, node: u64, argv: &[&[u8]]) {
+    fn announce(&mut self, argv: &[&[u8]]) {
         let (pairs, _) = argv.get(2..).unwrap_or_default().as_chunks::<2>();
         let told =
             |name: &[u8]| pairs.iter().find(|[own, _]| *own == name).map(|[_, value]| *value);
-        let Some(gateway) = self.gateways.get_mut(&node) else { return };
         if let Some(address) = told(ANNOUNCED) {
-            gateway.announced = String::from_utf8_lossy(address).into_owned();
+            self.deferred.announced = Some(String::from_utf8_lossy(address).into_owned());
         }
         if let Some(bytes) = told(ROOM).and_then(parse_int) {
-            gateway.room_bytes = bytes.unsigned_abs();
+            self.deferred.room_bytes = Some(bytes.unsigned_abs());
+        }
+    }
+
+    /// Carries out the deferred effects of a request from `source` that has committed.
+    #[cold]
+    pub(crate) fn run_deferred(&mut self, source: Source, sink: &mut dyn Sink) {
+        let Deferred { unblocked, announced, room_bytes } = core::mem::take(&mut self.deferred);
+        unblocked.into_iter().for_each(|(number, how)| self.end_waiter(number, how, sink));
+        let Some(gateway) = self.gateways.get_mut(&source.node) else { return };
+        if let Some(address) = announced {
+            gateway.announced = address;
+        }
+        if let Some(bytes) = room_bytes {
+            gateway.room_bytes = bytes;
             self.weigh_gateways();
         }
     }

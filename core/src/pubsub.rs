@@ -19,6 +19,12 @@ use crate::xxh3::{xxh3_64, xxh3_128};
 const SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 20;
 /// What a subscription takes beside its name.
 const SUBSCRIPTION_BYTES: usize = 96;
+/// Estimated bytes of a subscription in memory, beside two copies of its name. This includes the undo record and the confirmation of an
+/// UNSUBSCRIBE, so that ending a subscription never needs more memory.
+pub(crate) const SUBSCRIPTION_MEMORY_BYTES: usize = 768;
+/// Estimated bytes of a message that waits for delivery, and of each of its receivers.
+const MESSAGE_BYTES: usize = 384;
+const RECEIVER_BYTES: usize = 96;
 /// Bytes of messages beyond the first that one command (a script) may publish.
 const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 
@@ -106,7 +112,23 @@ impl Counts {
 pub(crate) enum Change {
     Added(Kind, Arc<[u8]>, Subscriber),
     Removed(Kind, Arc<[u8]>, Subscriber),
-    Published,
+    /// PUBLISH has queued a message of this many bytes.
+    Published(usize),
+    /// A keyspace notification of this many bytes was queued.
+    Announced(usize),
+    /// A subscriber has missed its first keyspace notification.
+    Missed(Subscriber),
+}
+
+impl Change {
+    /// Estimated bytes that the change keeps until the request ends.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Removed(_, name, _) => name.len(),
+            Self::Published(bytes) | Self::Announced(bytes) => *bytes,
+            Self::Added(..) | Self::Missed(_) => 0,
+        }
+    }
 }
 
 /// A message that a command has published and that nobody has heard yet.
@@ -130,6 +152,12 @@ pub(crate) struct PubSub {
     digest: u128,
     published: Vec<Published>,
     published_bytes: usize,
+    /// Subscriptions, of all kinds.
+    subscriptions: usize,
+    /// Estimated bytes of the keyspace notifications of the running request.
+    announced_bytes: usize,
+    /// Subscribers that have missed a keyspace notification of the running request. They are disconnected.
+    missed: BTreeSet<Subscriber>,
 }
 
 impl PubSub {
@@ -146,6 +174,7 @@ impl PubSub {
         names.entry(Arc::clone(&name)).or_default().insert(who);
         self.clients.entry(who).or_default()[kind as usize].insert(Arc::clone(&name));
         self.bytes += cost(&name);
+        self.subscriptions += 1;
         self.digest = self.digest.wrapping_add(term(kind, &name, who));
         Some(Change::Added(kind, name, who))
     }
@@ -169,6 +198,7 @@ impl PubSub {
             }
         }
         self.bytes -= cost(&name);
+        self.subscriptions -= 1;
         self.digest = self.digest.wrapping_sub(term(kind, &name, who));
         Some(Change::Removed(kind, name, who))
     }
@@ -203,22 +233,57 @@ impl PubSub {
         if !self.published.is_empty() && self.published_bytes + bytes > PUBLISHED_BYTES_MAX {
             return None;
         }
-        let change = self.keep(is_shard, channel, payload);
+        self.keep(is_shard, channel, payload);
+        let change = Change::Published(message_bytes(bytes, named + matched));
         let matched = if is_planted(Canary::PatternsUncounted) { 0 } else { matched };
         Some((named + matched, Some(change)))
     }
 
-    /// Keeps what is told of a key, if somebody hears it, however much that is: the command has happened. See [`Self::is_full`].
-    /// Answers how many receive it.
-    pub(crate) fn announce(&mut self, channel: &[u8], payload: &[u8]) -> (usize, Option<Change>) {
+    /// Queues a keyspace notification, and returns the number of its receivers and the changes to undo. If the request's notifications
+    /// would exceed `bytes_max`, the receivers miss this one and all later ones.
+    pub(crate) fn announce(
+        &mut self,
+        channel: &[u8],
+        payload: &[u8],
+        bytes_max: usize,
+    ) -> (usize, Vec<Change>) {
         let (named, matched) = self.receivers(false, channel);
         let receivers = named + matched;
-        (receivers, (receivers > 0).then(|| self.keep(false, channel, payload)))
+        if receivers == 0 {
+            return (0, Vec::new());
+        }
+        let bytes = message_bytes(channel.len() + payload.len(), receivers);
+        if self.missed.is_empty() && self.announced_bytes + bytes <= bytes_max {
+            self.announced_bytes += bytes;
+            self.keep(false, channel, payload);
+            return (receivers, vec![Change::Announced(bytes)]);
+        }
+        let named = self.names[Kind::Channel as usize].get(channel).into_iter();
+        let all = named.chain(self.matching(channel).map(|(_, all)| all)).flatten();
+        let new: BTreeSet<Subscriber> =
+            all.copied().filter(|who| !self.missed.contains(who)).collect();
+        self.missed.extend(&new);
+        (receivers, new.into_iter().map(Change::Missed).collect())
     }
 
-    /// Whether more is kept than a script may publish.
-    pub(crate) const fn is_full(&self) -> bool {
-        self.published_bytes > PUBLISHED_BYTES_MAX
+    /// Ends a request.
+    pub(crate) const fn commit(&mut self) {
+        self.announced_bytes = 0;
+    }
+
+    /// Whether a subscriber has missed a keyspace notification.
+    pub(crate) fn has_missed(&self) -> bool {
+        !self.missed.is_empty()
+    }
+
+    /// Takes the subscribers that have missed a keyspace notification.
+    pub(crate) fn take_missed(&mut self) -> BTreeSet<Subscriber> {
+        core::mem::take(&mut self.missed)
+    }
+
+    /// Estimated bytes of all subscriptions.
+    pub(crate) const fn used_bytes(&self) -> usize {
+        2 * self.bytes + self.subscriptions * (SUBSCRIPTION_MEMORY_BYTES - 2 * SUBSCRIPTION_BYTES)
     }
 
     /// How many are subscribed to a channel, and how many to patterns that it matches.
@@ -230,14 +295,13 @@ impl PubSub {
         (self.subscribers(Kind::Channel, channel), matched)
     }
 
-    fn keep(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) -> Change {
+    fn keep(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) {
         self.published_bytes += channel.len() + payload.len();
         self.published.push(Published {
             is_shard,
             channel: channel.into(),
             payload: payload.into(),
         });
-        Change::Published
     }
 
     /// Takes a change back.
@@ -245,7 +309,12 @@ impl PubSub {
         match change {
             Change::Added(kind, name, who) => drop(self.remove(kind, &name, who)),
             Change::Removed(kind, name, who) => drop(self.add(kind, &name, who)),
-            Change::Published => {
+            Change::Missed(who) => drop(self.missed.remove(&who)),
+            Change::Published(_) | Change::Announced(_) => {
+                if let Change::Announced(bytes) = change {
+                    self.announced_bytes -= bytes;
+                }
+                // The messages of a transaction's earlier commands are no longer here.
                 if let Some(last) = self.published.pop() {
                     self.published_bytes -= last.channel.len() + last.payload.len();
                 }
@@ -368,6 +437,10 @@ fn delivery(
     let clients: Vec<u64> = all.range(range).map(|who| who.client).collect();
     let (published, pattern) = (Arc::clone(published), pattern.cloned());
     (!clients.is_empty()).then_some(Delivery { node, clients, published, pattern })
+}
+
+const fn message_bytes(length: usize, receivers: usize) -> usize {
+    MESSAGE_BYTES + length + receivers * RECEIVER_BYTES
 }
 
 fn cost(name: &[u8]) -> usize {

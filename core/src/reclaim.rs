@@ -24,6 +24,8 @@ pub(crate) struct Reclaim {
     databases: Vec<Database>,
     /// What the command being applied has made, in keys: it may free as much, so that who writes without end leaves no more behind.
     made: usize,
+    /// An upper bound of the bytes that are not freed yet.
+    unfreed_bytes: u64,
 }
 
 /// The trees of a value.
@@ -47,6 +49,7 @@ pub(crate) fn size(value: &Value) -> Size {
 impl Reclaim {
     /// Takes a database that nobody needs any more.
     pub(crate) fn raze(&mut self, database: Database) {
+        self.unfreed_bytes += database.used_bytes();
         self.databases.push(database);
     }
 
@@ -54,6 +57,17 @@ impl Reclaim {
     pub(crate) fn take_over(&mut self, mut other: Self) {
         self.databases.append(&mut other.databases);
         self.grave.take_over(other.grave);
+        self.unfreed_bytes += other.unfreed_bytes;
+    }
+
+    /// Records that values of at most `bytes` are about to be buried.
+    pub(crate) const fn note_unfreed(&mut self, bytes: u64) {
+        self.unfreed_bytes += bytes;
+    }
+
+    /// An upper bound of the bytes that are not freed yet.
+    pub(crate) const fn unfreed_bytes(&self) -> u64 {
+        self.unfreed_bytes
     }
 
     /// So many keys, and nodes of trees, will have to be freed some day that were not there before.
@@ -75,7 +89,9 @@ impl Reclaim {
     /// Frees what is small at once, so that nothing waits where nothing large is deleted, and as much as was made.
     pub(crate) fn settle(&mut self) {
         let keys = KEYS_AT_ONCE + core::mem::take(&mut self.made);
-        if !(self.grave.is_empty() && self.databases.is_empty()) {
+        if self.grave.is_empty() && self.databases.is_empty() {
+            self.unfreed_bytes = 0;
+        } else {
             self.step(keys);
         }
     }
@@ -89,7 +105,12 @@ impl Reclaim {
         {
             self.databases.pop();
         }
-        self.grave.step(keys.max(1).div_ceil(KEYS_PER_NODE)) && self.databases.is_empty()
+        let is_done =
+            self.grave.step(keys.max(1).div_ceil(KEYS_PER_NODE)) && self.databases.is_empty();
+        if is_done {
+            self.unfreed_bytes = 0;
+        }
+        is_done
     }
 }
 

@@ -26,6 +26,12 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 pub(crate) const KEY_OVERHEAD_BYTES: u64 = 32;
 /// The same for an entry of a tree: its length, and its share of the nodes.
 const ENTRY_OVERHEAD_BYTES: usize = 4;
+/// Estimated bytes for a value that is stored outside the heap: its handle and its allocation.
+const HELD_OVERHEAD_BYTES: usize = 48;
+/// Estimated bytes for a collection that consists of trees: their roots and counters.
+const TREES_OVERHEAD_BYTES: usize = 384;
+/// Estimated bytes for a key's entry in the index of deadlines.
+const DEADLINE_OVERHEAD_BYTES: u64 = 32;
 
 /// A value. Which form a string has is not part of the state: only its bytes are.
 #[derive(Clone, Debug)]
@@ -305,12 +311,15 @@ impl Value {
     #[inline]
     pub(crate) fn used_bytes(&self) -> usize {
         match self.content() {
-            Content::Bytes(bytes) => bytes.len(),
+            Content::Bytes(bytes) if Inline::of(self).is_some() => bytes.len(),
+            Content::Bytes(bytes) => HELD_OVERHEAD_BYTES + bytes.len(),
             Content::Entries { tree, ends, .. } => {
                 let size = |tree: &Tree| tree.bytes() + ENTRY_OVERHEAD_BYTES * tree.len();
                 let indexed = if matches!(self, Self::Zset(_)) { 2 } else { 1 };
                 let beside = if matches!(self, Self::Hash(_)) { 2 } else { 1 }; // deadlines stand in order of time as well
-                indexed * size(tree) + ends.map_or(0, |ends| beside * size(ends))
+                TREES_OVERHEAD_BYTES
+                    + indexed * size(tree)
+                    + ends.map_or(0, |ends| beside * size(ends))
             }
         }
     }
@@ -508,7 +517,9 @@ impl<'a> ValueRef<'a> {
         }
     }
 
-    fn used_bytes(self) -> usize {
+    /// Deterministic estimate of the bytes that the value takes.
+    #[inline]
+    pub(crate) fn used_bytes(self) -> usize {
         match self {
             Self::Inline(inline) => inline.bytes().len(),
             Self::Held(value) => value.used_bytes(),
@@ -586,7 +597,8 @@ impl ItemRef<'_> {
     /// Deterministic estimate of what it takes in memory.
     #[inline]
     pub(crate) fn used_bytes(&self) -> u64 {
-        KEY_OVERHEAD_BYTES + (self.key.len() + self.record.value.used_bytes()) as u64
+        let deadline = if self.record.expires_at == NEVER { 0 } else { DEADLINE_OVERHEAD_BYTES };
+        KEY_OVERHEAD_BYTES + deadline + (self.key.len() + self.record.value.used_bytes()) as u64
     }
 
     pub(crate) fn to_item(self) -> Item {

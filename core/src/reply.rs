@@ -3,6 +3,7 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
+use crate::budget::{ALLOCATION_BYTES, REPLY_BYTES};
 use crate::error::ReplyError;
 
 /// What a command answers. Borrows from the keyspace where it can, so that a read copies once, into the socket buffer.
@@ -88,24 +89,42 @@ impl<'a> Reply<'a> {
     /// The least that a script needs to hold it.
     pub(crate) fn bytes(&self) -> usize {
         const VALUE_BYTES: usize = 16;
-        let all = |replies: &[Self]| replies.iter().map(Self::bytes).sum();
-        VALUE_BYTES
-            + match self {
-                Self::Status(bytes)
-                | Self::Bulk(bytes)
-                | Self::Verbatim(bytes)
-                | Self::VerbatimAs(_, bytes)
-                | Self::BigNumber(bytes)
-                | Self::Decimal(bytes) => bytes.len(),
-                Self::Array(replies)
-                | Self::Set(replies)
-                | Self::Push(replies)
-                | Self::Several(replies) => all(replies),
-                Self::Map(pairs) | Self::Pairs(pairs) | Self::Sections(pairs) => {
-                    pairs.iter().map(|(key, value)| key.bytes() + value.bytes()).sum()
-                }
-                _ => 0,
+        VALUE_BYTES + self.sum(VALUE_BYTES, |length, _| length)
+    }
+
+    /// Bytes that [`Self::into_owned`] allocates.
+    pub(crate) fn borrowed_bytes(&self) -> usize {
+        self.sum(0, |length, is_owned| if is_owned { 0 } else { length + ALLOCATION_BYTES })
+    }
+
+    /// Bytes that the reply has allocated. They do not depend on the RESP version.
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        self.sum(
+            REPLY_BYTES,
+            |length, is_owned| if is_owned { length + ALLOCATION_BYTES } else { 0 },
+        )
+    }
+
+    /// Adds up `element` for each nested reply, and `string` of the length of each string and whether it is owned.
+    fn sum(&self, element: usize, string: fn(usize, bool) -> usize) -> usize {
+        let nested = |reply: &Self| element + reply.sum(element, string);
+        match self {
+            Self::Status(bytes)
+            | Self::Bulk(bytes)
+            | Self::Verbatim(bytes)
+            | Self::VerbatimAs(_, bytes)
+            | Self::BigNumber(bytes)
+            | Self::Decimal(bytes) => string(bytes.len(), matches!(bytes, Cow::Owned(_))),
+            Self::Error(error) => string(error.text().len(), true),
+            Self::Array(replies)
+            | Self::Set(replies)
+            | Self::Push(replies)
+            | Self::Several(replies) => replies.iter().map(nested).sum(),
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Sections(pairs) => {
+                pairs.iter().map(|(key, value)| nested(key) + nested(value)).sum()
             }
+            _ => 0,
+        }
     }
 
     /// A borrowed bulk string.

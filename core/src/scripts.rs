@@ -37,8 +37,16 @@ pub(crate) struct Scripts {
     evaled_bytes: usize,
 }
 
-const fn size(body: &[u8]) -> usize {
+/// Estimated bytes of a cached script.
+pub(crate) const fn size(body: &[u8]) -> usize {
     body.len() + SCRIPT_BYTES
+}
+
+impl Change {
+    /// Estimated bytes of the script that the change keeps.
+    pub(crate) fn bytes(&self) -> usize {
+        self.1.as_ref().map_or(0, |script| size(&script.body))
+    }
 }
 
 impl Scripts {

@@ -6,12 +6,14 @@
 
 mod index;
 mod parts;
+mod removed;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::ops::{Deref, DerefMut};
 
+use crate::budget::grow;
 use crate::collections::Grave;
 use crate::hash::hash_of;
 use crate::heap::Heap;
@@ -22,6 +24,7 @@ use index::Index;
 use index::allocation_size;
 use parts::Parts;
 pub(crate) use parts::size_and_key;
+pub(crate) use removed::{Removal, Removals};
 
 /// Slots of a group: enough that memory which is begun and not full yet is little. A byte tells them apart.
 pub(crate) const GROUP_SLOTS: usize = 256;
@@ -485,6 +488,11 @@ impl SlotMut<'_> {
             Err(number) => {
                 let held = self.held.as_mut().and_then(|it| it.values.get_mut(number as usize));
                 let Some(string) = held.map(Value::growing) else { return };
+                grow(string, length.saturating_sub(string.len()));
+                if length < string.len() {
+                    string.truncate(length); // an edit is undone
+                    string.shrink_to(length + length / 8);
+                }
                 string.resize(length, 0);
                 string[offset..offset + bytes.len()].copy_from_slice(bytes);
                 return;

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// Bytes of keys that are kept for one request, with what they take beside. Who touches more may have touched anything.
-const TOUCHED_BYTES_MAX: usize = 32 << 20;
+const TOUCHED_BYTES_MAX: usize = 4 << 20;
 /// What a key takes besides its bytes.
 const KEY_OVERHEAD_BYTES: usize = 96;
 /// Stands for the mark of what has not happened.

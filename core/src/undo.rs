@@ -1,4 +1,4 @@
-//! Exact inverses of what the command being applied has done, and how much memory they keep: a script may call a million commands.
+//! Exact inverses of the changes of the running request, and an estimate of the memory that they keep.
 
 use alloc::boxed::Box;
 use alloc::vec::{Drain, Vec};
@@ -7,9 +7,10 @@ use crate::acl;
 use crate::functions;
 use crate::keyspace::{Database, Place};
 use crate::pubsub;
-use crate::record::{Content, Item, Record};
+use crate::record::{Content, Record};
 use crate::scripts::{self, Scripts};
 use crate::settings::Settings;
+use crate::slot::{Removal, Removals};
 
 /// Room for this many inverses is kept from command to command.
 const KEPT_COUNT: usize = 1024;
@@ -17,7 +18,7 @@ const KEPT_COUNT: usize = 1024;
 const UNDO_BYTES: u64 = 128;
 /// What a database takes beside its keys.
 const DATABASE_BYTES: u64 = 2 << 20;
-/// What a change of a tree copies of it, if somebody else has the tree as well.
+/// What changes at the ends of a tree copy of it, while the undo list shares the tree.
 const COPIED_BYTES: u64 = 2048;
 
 /// How a value is kept in whose place there is another.
@@ -50,11 +51,8 @@ pub(crate) enum Undo {
         expires_at: u64,
         changed: u64,
     },
-    Removed {
-        place: Place,
-        old: Item,
-        deleted_at: u64,
-    },
+    /// This many keys were deleted in a row. [`UndoList::pop_removal`] returns them.
+    Removed(usize),
     /// The string was `length` bytes long and held `bytes` from `offset` on.
     Overwritten {
         place: Place,
@@ -62,21 +60,33 @@ pub(crate) enum Undo {
         length: usize,
         offset: usize,
         bytes: Box<[u8]>,
+        /// Whether this was the request's first partial change of the string.
+        is_first: bool,
     },
     /// The value of one item is that of another now.
     Moved {
         from: Place,
         to: Place,
     },
+    /// A key was added to the renamed keys of the request, or removed from them.
+    Renamed {
+        db: usize,
+        key: Box<[u8]>,
+        was_listed: bool,
+    },
     Flushed {
         db: usize,
         old: Box<Database>,
+        /// Whether the same request has flushed the database before, and so has allocated this one.
+        is_repeated: bool,
     },
     Swapped {
         one: usize,
         other: usize,
         swapped_at: (u64, u64),
     },
+    /// The request blocks, as the waiter with this number.
+    Blocked(u64),
     Script(scripts::Change),
     ScriptsFlushed(Box<Scripts>),
     Library(functions::Change),
@@ -95,21 +105,36 @@ impl Undo {
                 let bytes = old.value.used_bytes() as u64;
                 let shares =
                     *kept != Kept::Whole && matches!(old.value.content(), Content::Entries { .. });
-                if shares { (0, bytes) } else { (bytes, 0) }
+                if shares { (bytes.min(COPIED_BYTES), bytes) } else { (bytes, 0) }
             }
-            Self::Removed { old, .. } => (old.as_ref().used_bytes(), 0),
+            // A deletion keeps exactly what the state releases, and notifications have a limit of their own.
+            Self::Removed(_)
+            | Self::PubSub(pubsub::Change::Announced(_) | pubsub::Change::Missed(_)) => {
+                return (0, 0);
+            }
             Self::Overwritten { bytes, .. } => (bytes.len() as u64, 0),
-            Self::Flushed { old, .. } => (DATABASE_BYTES + old.used_bytes(), 0),
+            Self::Renamed { key, .. } => (UNDO_BYTES + 2 * key.len() as u64, 0),
+            Self::Flushed { old, is_repeated, .. } => {
+                (u64::from(*is_repeated) * DATABASE_BYTES + old.used_bytes(), 0)
+            }
+            Self::Script(change) => (change.bytes() as u64, 0),
+            Self::ScriptsFlushed(scripts) => (scripts.size().1 as u64, 0),
+            Self::Library(change) => (change.bytes() as u64, 0),
+            Self::PubSub(change) => (change.bytes() as u64, 0),
+            Self::User(change) => (change.bytes() as u64, 0),
             _ => (0, 0),
         };
         (UNDO_BYTES + kept, shared)
     }
 }
 
-/// See the file's head.
+/// The inverses of the running request, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct UndoList {
     list: Vec<Undo>,
+    removals: Removals,
+    /// Inverses, with each deleted key counted as one.
+    len: usize,
     kept: u64,
     shared: u64,
     /// What changes of trees have copied at the most, or taken out of them.
@@ -118,7 +143,7 @@ pub(crate) struct UndoList {
 
 impl UndoList {
     pub(crate) const fn len(&self) -> usize {
-        self.list.len()
+        self.len
     }
 
     #[inline(always)]
@@ -127,10 +152,39 @@ impl UndoList {
         let (kept, shared) = undo.bytes();
         self.kept += kept;
         self.shared += shared;
+        self.len += 1;
         self.list.push(undo);
     }
 
+    /// Records that a key was deleted.
+    pub(crate) fn push_removal(&mut self, removal: Removal) {
+        self.kept += removal.item.as_ref().used_bytes();
+        self.len += 1;
+        self.removals.push(removal);
+        match self.list.last_mut() {
+            Some(Undo::Removed(count)) => *count += 1,
+            _ => self.list.push(Undo::Removed(1)),
+        }
+    }
+
+    /// Takes the deleted key for which [`Self::pop`] has just returned [`Undo::Removed`].
+    pub(crate) fn pop_removal(&mut self) -> Removal {
+        let removal = self.removals.pop().expect("every counted deletion is stored");
+        self.kept -= removal.item.as_ref().used_bytes();
+        removal
+    }
+
+    /// Takes all deleted keys, oldest first. [`Self::drain`] must follow.
+    pub(crate) fn drain_removals(&mut self, visit: &mut dyn FnMut(Removal)) {
+        self.removals.drain(visit);
+    }
+
     pub(crate) fn pop(&mut self) -> Option<Undo> {
+        self.len = self.len.checked_sub(1)?;
+        if let Some(Undo::Removed(count @ 2..)) = self.list.last_mut() {
+            *count -= 1;
+            return Some(Undo::Removed(1));
+        }
         let undo = self.list.pop()?;
         let (kept, shared) = undo.bytes();
         self.kept -= kept;
@@ -138,9 +192,9 @@ impl UndoList {
         Some(undo)
     }
 
-    /// A tree was changed, and has lost so many bytes.
-    pub(crate) const fn note_change(&mut self, lost: usize) {
-        self.copied += COPIED_BYTES + lost as u64;
+    /// Records that a change has copied `bytes` of a tree, or has taken them out of it.
+    pub(crate) const fn note_copies(&mut self, bytes: usize) {
+        self.copied += bytes as u64;
     }
 
     /// Bytes that changes of trees have copied.
@@ -160,7 +214,7 @@ impl UndoList {
 
     /// Takes all of them out, the first one first.
     pub(crate) fn drain(&mut self) -> Drain<'_, Undo> {
-        (self.kept, self.shared, self.copied) = (0, 0, 0);
+        (self.len, self.kept, self.shared, self.copied) = (0, 0, 0, 0);
         self.list.drain(..)
     }
 

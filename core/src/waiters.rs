@@ -9,6 +9,13 @@ use crate::commands::{Awaits, Handler, lookup};
 use crate::record::NEVER;
 use crate::xxh3::xxh3_128;
 
+/// Estimated bytes of a waiter, of each of its arguments, and of each of its keys in the indexes, beside their lengths.
+const WAITER_BYTES: usize = 512;
+const ARGUMENT_BYTES: usize = 48;
+const KEY_BYTES: usize = 352;
+/// Copies of a key that the indexes hold.
+const KEY_COPIES: usize = 3;
+
 /// Where a request came from: the position in the batch that ended with parcel `sequence` of a gateway's incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Source {
@@ -52,6 +59,8 @@ pub(crate) struct Waiters {
     /// Number of the next one.
     next: u64,
     digest: u128,
+    /// Estimated bytes of all of them.
+    bytes: usize,
 }
 
 impl Waiter {
@@ -65,6 +74,19 @@ impl Waiter {
         keys.sort_unstable();
         keys.dedup();
         Self { source, db, argv, deadline, again: NEVER, keys, user: None }
+    }
+
+    /// The most memory that it takes to block a command with these arguments, temporary copies included.
+    pub(crate) fn bytes_max(argv: &[&[u8]]) -> usize {
+        let bytes =
+            |argument: &&[u8]| 2 * (KEY_COPIES * argument.len() + ARGUMENT_BYTES) + KEY_BYTES;
+        WAITER_BYTES + argv.iter().map(bytes).sum::<usize>()
+    }
+
+    fn used_bytes(&self) -> usize {
+        let arguments = self.argv.iter().map(|argument| argument.len() + ARGUMENT_BYTES);
+        let keys = self.keys.iter().map(|key| KEY_COPIES * key.len() + KEY_BYTES);
+        WAITER_BYTES + arguments.chain(keys).sum::<usize>()
     }
 
     /// Its command's name, as it was written.
@@ -155,6 +177,17 @@ impl Waiters {
         self.put(number, waiter);
     }
 
+    /// Undoes the latest [`Self::add`], which gave out this number.
+    pub(crate) fn take_back(&mut self, number: u64) {
+        self.remove(number);
+        self.next = number;
+    }
+
+    /// Estimated bytes of all waiters.
+    pub(crate) const fn used_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Puts a waiter back as a snapshot has it; whether its number was free and below the next one.
     pub(crate) fn restore(&mut self, number: u64, waiter: Waiter) -> bool {
         let fits = number < self.next && !self.all.contains_key(&number);
@@ -169,6 +202,7 @@ impl Waiters {
     }
 
     fn put(&mut self, number: u64, waiter: Waiter) {
+        self.bytes += waiter.used_bytes();
         self.digest = self.digest.wrapping_add(waiter.term(number));
         let ends = waiter.ends_with_its_keys();
         for key in &waiter.keys {
@@ -189,6 +223,7 @@ impl Waiters {
 
     pub(crate) fn remove(&mut self, number: u64) -> Option<Waiter> {
         let waiter = self.all.remove(&number)?;
+        self.bytes -= waiter.used_bytes();
         self.digest = self.digest.wrapping_sub(waiter.term(number));
         for key in &waiter.keys {
             let place = (waiter.db, key.clone());

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use steadfast_core::entry::{self, By};
 use steadfast_core::error::ReplyError;
-use steadfast_core::eviction::{Victim, words};
+use steadfast_core::eviction::{REMOVED, Victim, words};
 use steadfast_core::mark::{self, Mark};
 use steadfast_replication::gateway::{Intake, Role};
 use steadfast_replication::ports::Clock;
@@ -123,6 +123,21 @@ impl<C: Clock> Shell<C> {
             self.eviction.room_told = self.say(0, &words);
             self.warn_of_room(room);
         }
+        if self.status.role() == Role::Leader && self.eviction.room_told <= passed {
+            self.lift_room_of_removed(room);
+        }
+    }
+
+    /// Logs that a node with less room than this one has left the cluster, so that it no longer limits the others.
+    fn lift_room_of_removed(&mut self, room: u64) {
+        let nodes = self.machine.gateways().map(|(node, _)| node);
+        let mut smaller = nodes.filter(|node| (1..room).contains(&self.machine.room_of(*node)));
+        let removed = smaller.find(|node| self.status.is_former_member(*node));
+        drop(smaller);
+        if let Some(node) = removed.filter(|_| self.serving && !self.closing) {
+            self.eviction.room_told =
+                self.say(0, &[REMOVED.to_vec(), node.to_string().into_bytes()]);
+        }
     }
 
     /// Says where data has to be smaller than its settings allow.
@@ -157,6 +172,13 @@ impl<C: Clock> Shell<C> {
         }
         self.eviction.refusal_logged = Some((now, refused));
         let (used, limit) = (self.machine.used_bytes(), self.machine.memory_limit().unwrap_or(0));
+        if !self.machine.is_full() {
+            tracing::warn!(
+                "a request was refused with OOM because it needed more memory than was available; it was not applied. {used} of {limit} \
+                 bytes are used. Use smaller values or batches, or give the nodes more memory"
+            );
+            return;
+        }
         let why = if self.machine.evicts() {
             "no key is left that may be evicted (`evict-protect yes` keeps locks, lists and sorted sets)"
         } else {

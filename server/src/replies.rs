@@ -158,6 +158,10 @@ impl<C: Clock> Sink for Replies<'_, C> {
         self.is_transaction = true;
     }
 
+    fn rolled_back(&mut self, error: &ReplyError) {
+        self.activity.commands.note_error(error);
+    }
+
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
         let reader = self.answer(sequence, position, outcome);
         self.tell_own(reader);

@@ -546,6 +546,7 @@ impl<C: Clock> Shell<C> {
         let now = self.clock.monotonic();
         self.machine.hear_scripts(!self.activity.monitors.is_empty());
         self.machine.hear_touched(self.tracking.is_on());
+        self.machine.limit_memory(self.config.apply_bytes_max());
         let mut replies = Replies {
             batches: &mut self.batches,
             waiting: &mut self.waiting,

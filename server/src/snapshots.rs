@@ -23,6 +23,8 @@ const REST: u32 = 3;
 const REST_MIN: Duration = Duration::from_millis(1);
 /// Where much is owed a step is so many times as long as usual.
 const STEP_FACTOR_MAX: usize = 4;
+/// After this many snapshots in a row were abandoned to free memory, writes wait until the next one is complete.
+const ABANDONED_MAX: u32 = 2;
 
 /// Writes one snapshot after another, as they begin.
 pub(crate) async fn write<C: Clock>(shell: SharedShell<C>, begun: Rc<Notify>) {
@@ -88,6 +90,7 @@ impl<C: Clock> Shell<C> {
         }
         self.save_asked = false;
         let began = self.clock.monotonic();
+        self.machine.limit_memory(self.config.apply_bytes_max());
         let index = self.machine.begin_snapshot();
         self.note_step(began);
         self.dumps.note_snapshot(index, &self.machine);
@@ -100,6 +103,9 @@ impl<C: Clock> Shell<C> {
     /// How much of the memory is used up that what a snapshot under way keeps may take: from 1 on writes wait for it, and the nearer to
     /// that, the faster it is written. Otherwise a node whose data fill its memory would need as much again.
     pub(crate) fn snapshot_strain(&self) -> f64 {
+        if self.snapshot.is_some() && self.machine.abandoned_snapshots() >= ABANDONED_MAX {
+            return 1.0;
+        }
         let kept = self.machine.frozen_bytes();
         let Some(limit) = self.config.snapshot_room_bytes().filter(|_| kept > 0) else {
             return 0.0;
@@ -125,7 +131,15 @@ impl<C: Clock> Shell<C> {
             return None;
         };
         let began = self.clock.monotonic();
-        let step = self.machine.step_snapshot(bytes)?;
+        let Some(step) = self.machine.step_snapshot(bytes) else {
+            tracing::info!(
+                "the snapshot in progress was abandoned because a request needed its memory; starting another"
+            );
+            self.snapshot = None;
+            self.save_asked = true;
+            self.send(Intake::Save);
+            return None;
+        };
         let (bytes, is_last) = match step {
             Ok(step) => step,
             Err(decay) => {

@@ -91,48 +91,71 @@ pub fn options(spec: &CommandSpec) -> BTreeSet<&'static str> {
 /// A sentence: mostly one that the syntax allows, now and then one with two options that exclude each other.
 pub(crate) fn sentence(dice: &mut Dice<'_>, syntax: &'static str) -> Vec<Slot> {
     let mut slots = Vec::new();
-    let is_long = dice.one_in(12);
-    expand(dice, &parse(syntax), is_long, &mut slots);
+    let length = if dice.one_in(12) { Length::Long } else { Length::Short };
+    expand(dice, &parse(syntax), length, &mut slots);
     slots
 }
 
-fn expand(dice: &mut Dice<'_>, part: &Part, is_long: bool, slots: &mut Vec<Slot>) {
+/// A sentence in which every part that may be repeated occurs `times` more.
+pub(crate) fn repeating_sentence(
+    dice: &mut Dice<'_>,
+    syntax: &'static str,
+    times: usize,
+) -> Vec<Slot> {
+    let mut slots = Vec::new();
+    expand(dice, &parse(syntax), Length::Repeated(times), &mut slots);
+    slots
+}
+
+/// How often the parts of a sentence occur that may be repeated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Length {
+    Short,
+    Long,
+    Repeated(usize),
+}
+
+fn expand(dice: &mut Dice<'_>, part: &Part, length: Length, slots: &mut Vec<Slot>) {
     match part {
         Part::Option(word) => slots.push(Slot::Option(word)),
         Part::Value(word) => slots.push(Slot::Value(word)),
-        Part::One(alternatives) => one_of(dice, alternatives, is_long, slots),
+        Part::One(alternatives) => one_of(dice, alternatives, length, slots),
         Part::Maybe(alternatives) => {
             if dice.one_in(2) {
-                one_of(dice, alternatives, is_long, slots);
+                one_of(dice, alternatives, length, slots);
             }
             if dice.one_in(10) {
-                one_of(dice, alternatives, is_long, slots);
+                one_of(dice, alternatives, length, slots);
             }
         }
         Part::Again(parts) => {
             // Nobody names a hundred keys, but where each has a value.
-            let is_long = is_long && parts != &[Part::Value("key")];
-            for _ in 0..dice.below(if is_long { LONG } else { 4 }) {
-                all(dice, parts, is_long, slots);
+            let (times, inner) = match length {
+                Length::Repeated(times) => (times, Length::Short),
+                Length::Long if parts != &[Part::Value("key")] => (dice.below(LONG), length),
+                Length::Long | Length::Short => (dice.below(4), Length::Short),
+            };
+            for _ in 0..times {
+                all(dice, parts, inner, slots);
             }
         }
     }
 }
 
-fn one_of(dice: &mut Dice<'_>, alternatives: &[Vec<Part>], is_long: bool, slots: &mut Vec<Slot>) {
+fn one_of(dice: &mut Dice<'_>, alternatives: &[Vec<Part>], length: Length, slots: &mut Vec<Slot>) {
     let chosen = alternatives.get(dice.below(alternatives.len()));
-    all(dice, chosen.expect("a syntax has an alternative at least"), is_long, slots);
+    all(dice, chosen.expect("a syntax has an alternative at least"), length, slots);
 }
 
 /// Parts in their order, but that options which follow each other may trade places.
-fn all(dice: &mut Dice<'_>, parts: &[Part], is_long: bool, slots: &mut Vec<Slot>) {
+fn all(dice: &mut Dice<'_>, parts: &[Part], length: Length, slots: &mut Vec<Slot>) {
     let mut parts: Vec<&Part> = parts.iter().collect();
     for options in parts.chunk_by_mut(|one, other| is_free(one) && is_free(other)) {
         let count = options.len();
         options.rotate_left(dice.below(count));
     }
     for part in parts {
-        expand(dice, part, is_long, slots);
+        expand(dice, part, length, slots);
     }
 }
 

@@ -4,6 +4,7 @@
 //! cut down to those that matter. For tests and the simulator only; nothing that ships may depend on it.
 
 mod dice;
+mod extreme;
 mod functions;
 mod grammar;
 mod keys;
@@ -15,6 +16,7 @@ mod streams;
 mod words;
 
 pub use dice::Dice;
+pub use extreme::{extreme_call, large_data};
 pub use grammar::options;
 pub use lua::library_script;
 pub use simple::simple_script;

@@ -65,6 +65,7 @@ impl Txn<'_> {
             if !Libraries::could_fit(bytes) {
                 return Err(Self::LIBRARIES_FULL);
             }
+            self.keyspace.budget.reserve(2 * text.as_ref().len())?;
             let head = Head::parse(text.as_ref())?;
             check_compiling(head.code)?;
             if loaded.contains_key(&head.name) {
@@ -84,7 +85,9 @@ impl Txn<'_> {
                     return Err(already_exists("Function ", &function.name, ""));
                 }
             }
-            loaded.insert(head.name, Arc::new(Library::new(text.as_ref(), outcome.functions)?));
+            let library = Library::new(text.as_ref(), outcome.functions)?;
+            self.keyspace.budget.reserve(2 * library.bytes())?;
+            loaded.insert(head.name, Arc::new(library));
         }
         self.put_libraries(loaded, present)
     }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::{SCRIPT_MEMORY_BYTES_MAX, Txn, sha_key};
 use crate::acl::{Asked, Attempt, Context};
+use crate::budget::Enclosing;
 use crate::canary::{Canary, is_planted};
 use crate::commands::{
     Flags, Group, Keys, OF_GATEWAYS, Renamed, SELECT, UNKNOWN_IN_SCRIPT, group_of, lookup, resolve,
@@ -17,7 +18,7 @@ use crate::script::{
     Called, Script, ScriptBudget, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost,
     check_compiling,
 };
-use crate::scripts::ScriptSha;
+use crate::scripts::{self, ScriptSha};
 
 /// Bytes by which a script may make grow what all data takes, with what is kept to take it back.
 const SCRIPT_WRITES_BYTES_MAX: u64 = 256 << 20;
@@ -36,6 +37,8 @@ pub(super) struct ScriptRun {
     held_bytes: u64,
     /// Whether it must not begin to write what may need more memory.
     is_full: bool,
+    /// The reservations of the request at the start of the script.
+    enclosing: Enclosing,
 }
 
 impl Txn<'_> {
@@ -44,9 +47,6 @@ impl Txn<'_> {
         "ERR the script was stopped: it wrote more than 256 MiB, and nothing of that was kept; write less at once, by several scripts",
     );
     pub(super) const NESTED: ReplyError = ReplyError::fixed("ERR a script can't run another one");
-    /// What is told of the keys that it changes is kept until it ends, too.
-    const TOLD_TOO_MUCH: ReplyError =
-        ReplyError::fixed("ERR the script publishes too much at once; this command is not run");
 
     /// Puts a script that compiles into the replicated cache, to stay there unless it came by EVAL.
     ///
@@ -67,7 +67,11 @@ impl Txn<'_> {
             check_compiling(code)?;
             engine.check(code)?;
         }
-        let is_cached = self.keyspace.add_script(sha, body, is_evaled);
+        // EVAL must work on a full node, because the script may free memory.
+        let limits = self.keyspace.limits();
+        let is_skipped =
+            is_evaled && limits.stored + scripts::size(body) as u64 > limits.stored_max;
+        let is_cached = !is_skipped && self.keyspace.add_script(sha, body, is_evaled);
         if is_cached { Ok(()) } else { Err(Self::SCRIPT_CACHE_FULL) }
     }
 
@@ -117,7 +121,11 @@ impl Txn<'_> {
         if is_full && script.is_declared && !no_writes {
             return Err(self.keyspace.out_of_memory());
         }
+        // The script cache may have changed, and the script must start from the same total if it runs again.
+        let enclosing = self.keyspace.budget.enter();
+        self.keyspace.budget.leave(enclosing, self.keyspace.held_bytes())?;
         let engine = self.engine.take().ok_or(Self::NESTED)?;
+        let request = self.keyspace.begin_script();
         self.script = ScriptRun {
             start: self.keyspace.start(),
             db: self.db,
@@ -125,11 +133,12 @@ impl Txn<'_> {
             no_writes,
             held_bytes: self.keyspace.held_bytes(),
             is_full,
+            enclosing,
         };
         let outcome = work(engine, self.script_budget(), self);
         self.engine = Some(engine);
         self.db = self.script.db;
-        match outcome {
+        let outcome = match outcome {
             Ok(reply) => Ok(reply),
             Err(ScriptFailure::Error(error)) => Err(error),
             Err(ScriptFailure::BudgetExceeded(error)) => {
@@ -138,7 +147,9 @@ impl Txn<'_> {
                 }
                 Err(error)
             }
-        }
+        };
+        self.keyspace.end_script(request);
+        outcome
     }
 
     /// What a script may use up.
@@ -188,6 +199,7 @@ impl ScriptHost for Txn<'_> {
     fn rewind(&mut self) {
         self.take_back();
         self.keyspace.rewind(self.script.start);
+        self.keyspace.budget.rewind(self.script.enclosing, self.script.held_bytes);
     }
 
     fn seed(&self) -> u64 {
@@ -252,16 +264,13 @@ impl<'a> Txn<'a> {
             if self.script.is_full && is_new && spec.flags.has(Flags::DENY_OOM) {
                 return Err(self.keyspace.out_of_memory());
             }
-            let is_full = self.settings().events().is_on() && self.keyspace.pubsub.is_full();
-            if is_full && (spec.is_write() || self.settings().hears_misses()) {
-                return Err(Self::TOLD_TOO_MUCH);
-            }
             if self.keyspace.is_guarded(self.by) {
                 self.keyspace.permit(self.attempt(), spec, argv)?;
             }
             self.keyspace.tell_reads(spec, argv);
             self.run(spec, argv)
         });
+        self.keyspace.budget.reserve(0)?; // a script cannot catch this error
         if outcome == Err(Self::ASKED_TOO_MUCH) {
             return Err(Self::ASKED_TOO_MUCH);
         }

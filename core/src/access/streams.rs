@@ -4,6 +4,9 @@ use super::{Collection, Txn, Value};
 use crate::collections::Stream;
 use crate::error::{ReplyError, Result};
 
+/// Places in a stream's trees that a command may edit for each id that it names.
+const LEDGER_EDITS: usize = 2;
+
 impl Txn<'_> {
     /// Changes the stream at `key` by `work`, which answers whether it has changed anything, and leaves it to the caller to tell what that
     /// is.
@@ -38,6 +41,8 @@ impl Txn<'_> {
     ) -> Result<T> {
         let found = self.get::<Stream>(key)?.and_then(|_| self.live(key));
         let (place, _) = found.ok_or(ReplyError::NO_SUCH_KEY)?;
+        let copied = self.reserve_edits(place, LEDGER_EDITS)?;
+        self.keyspace.note_copies(copied);
         Ok(self.keyspace.change_as(place, is_seen, |value: &mut Value| {
             work(Stream::of_mut(value).expect("its type was looked at above"))
         }))

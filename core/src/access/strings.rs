@@ -3,12 +3,18 @@
 use super::{Expiry, Txn};
 use crate::canary::{Canary, is_planted};
 use crate::error::{ReplyError, Result};
-use crate::record::NEVER;
+use crate::record::{NEVER, Value};
 use crate::stamp::UnixMillis;
+
+/// Bytes that setting a key takes beside its name and value: its place, and its undo record.
+const KEY_BYTES: usize = 192;
 
 impl Txn<'_> {
     /// Creates or overwrites. An overwrite of another type is fine here.
     pub fn set_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
+        if !self.keyspace.budget.admits(KEY_BYTES + key.len() + value.len()) {
+            return;
+        }
         self.notify_new(key);
         let expires_at = match expiry {
             Expiry::Keep if is_planted(Canary::KeepClears) => NEVER,
@@ -25,6 +31,9 @@ impl Txn<'_> {
 
     /// Creates a string that somebody relies on until its deadline: a lock. A time at or before now deletes.
     pub fn set_lock(&mut self, key: &[u8], value: &[u8], until: UnixMillis) {
+        if !self.keyspace.budget.admits(KEY_BYTES + key.len() + value.len()) {
+            return;
+        }
         self.notify_new(key);
         if until <= self.now {
             self.remove(key);
@@ -41,13 +50,22 @@ impl Txn<'_> {
 
     /// Overwrites bytes from `offset` on, padding with zero bytes; answers the new length. WRONGTYPE as for `View::string`.
     pub fn overwrite(&mut self, key: &[u8], offset: usize, bytes: &[u8]) -> Result<usize> {
-        if let Some((place, value)) = self.view().placed_value(key) {
-            value.as_string().ok_or(ReplyError::WRONG_TYPE)?;
+        let found = self.view().placed_value(key);
+        let old = found.map(|(_, value)| value.as_string().ok_or(ReplyError::WRONG_TYPE));
+        let (place, length) =
+            (found.map(|(place, _)| place), old.transpose()?.map_or(0, <[u8]>::len));
+        let end = offset + bytes.len();
+        // The string grows by the bytes after its old end, and the undo list keeps the overwritten ones.
+        if !is_planted(Canary::GrowthUncharged) {
+            self.keyspace.budget.reserve(KEY_BYTES + end - offset.min(length))?;
+        }
+        if let Some(place) = place {
             return Ok(self.keyspace.overwrite(place, offset, bytes));
         }
-        let mut value = alloc::vec![0; offset];
-        value.extend_from_slice(bytes);
-        self.set_string(key, &value, Expiry::Clear);
-        Ok(value.len())
+        let mut value = alloc::vec![0; end];
+        value[offset..].copy_from_slice(bytes);
+        self.notify_new(key);
+        self.keyspace.set(self.db, key, Value::Exact(value.into()), NEVER);
+        Ok(end)
     }
 }

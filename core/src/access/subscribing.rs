@@ -40,6 +40,7 @@ impl Txn<'_> {
     /// # Errors
     /// [`Self::PUBLISHED_TOO_MUCH`].
     pub fn publish(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) -> Result<usize> {
+        self.keyspace.budget.reserve(channel.len() + payload.len())?;
         let published = self.keyspace.pubsub.publish(is_shard, channel, payload);
         let (receivers, change) = published.ok_or(Self::PUBLISHED_TOO_MUCH)?;
         self.keyspace.note_published(channel, receivers);

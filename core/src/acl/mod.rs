@@ -27,6 +27,8 @@ use crate::xxh3::xxh3_128;
 pub const DEFAULT: &[u8] = b"default";
 /// Bytes that all users together may take.
 const BYTES_MAX: usize = 16 << 20;
+/// Estimated bytes of memory per byte of an encoded user.
+const MEMORY_PER_BYTE: usize = 4;
 
 /// What a user was before a change; none if there was none.
 #[derive(Debug)]
@@ -40,6 +42,13 @@ pub(crate) struct Acl {
     pub(crate) denials: Vec<Denial>,
     /// Users that it has changed.
     pub(crate) changed: Vec<Changed>,
+}
+
+impl Change {
+    /// Estimated bytes of the user that the change keeps.
+    pub(crate) fn bytes(&self) -> usize {
+        self.1.as_ref().map_or(0, |user| MEMORY_PER_BYTE * record(&self.0, user).len())
+    }
 }
 
 impl Acl {
@@ -137,6 +146,11 @@ impl Users {
 
     pub(crate) fn undo(&mut self, change: Change) {
         self.put(&change.0, change.1);
+    }
+
+    /// Estimated bytes of all users.
+    pub(crate) const fn used_bytes(&self) -> usize {
+        MEMORY_PER_BYTE * self.bytes
     }
 
     /// Whether there is room for a user beside all others.

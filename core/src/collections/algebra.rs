@@ -9,28 +9,32 @@ use super::INTS_MAX;
 use super::ints::Ints;
 use super::packed::Packed;
 use super::set::{Set, SetRef};
+use crate::budget::Budget;
 use crate::number::parse_int;
 
 impl Set {
     /// What is in any of them.
-    pub(crate) fn union(sets: &[SetRef<'_>]) -> Self {
+    pub(crate) fn union(sets: &[SetRef<'_>], budget: &Budget) -> Self {
         // A large set with more members than any other form holds makes the result large whenever it comes: it may come first, and whole.
         let whole = sets.iter().enumerate().filter(|(_, set)| set.stays_large());
         let whole = whole.max_by_key(|(_, set)| set.len()).map(|(at, _)| at);
         let mut result = match whole.and_then(|at| sets.get(at)) {
-            Some(SetRef::Large(sorted)) => Self::of_sorted((*sorted).clone()),
+            // The clone shares its nodes, but edits may copy all of them.
+            Some(SetRef::Large(sorted)) if budget.admits(sorted.entries().bytes()) => {
+                Self::of_sorted((*sorted).clone())
+            }
             _ => Self::default(),
         };
         for (at, set) in sets.iter().enumerate() {
             if Some(at) != whole {
-                result.add_all(set.iter());
+                result.add_all(set.iter(), budget);
             }
         }
         result
     }
 
     /// What is in the first, and in none of the others.
-    pub(crate) fn difference(first: SetRef<'_>, others: &[SetRef<'_>]) -> Self {
+    pub(crate) fn difference(first: SetRef<'_>, others: &[SetRef<'_>], budget: &Budget) -> Self {
         if others.iter().any(|other| other.is_same(first)) {
             return Self::default();
         }
@@ -41,15 +45,16 @@ impl Set {
             others.sort_by_key(|other| Reverse(other.len())); // the likeliest to have a member
             let is_left = |member: &Cow<'_, [u8]>| !others.iter().any(|it| it.contains(member));
             let mut result = Self::default();
-            result.add_all(first.iter().filter(is_left));
+            let members = first.iter().take_while(|member| budget.admits_lookup(member));
+            result.add_all(members.filter(is_left), budget);
             return result;
         }
-        let mut result = Self::union(&[first]);
+        let mut result = Self::union(&[first], budget);
         for other in others {
             if result.len() == 0 {
                 break;
             }
-            for member in other.iter() {
+            for member in other.iter().take_while(|member| budget.admits_lookup(member)) {
                 result.remove(&member);
             }
         }
@@ -57,30 +62,37 @@ impl Set {
     }
 
     /// What is in all of them, one after the other, in the order of the smallest.
-    pub(crate) fn common<'a>(sets: &[SetRef<'a>]) -> impl Iterator<Item = Cow<'a, [u8]>> {
+    pub(crate) fn common<'a>(
+        sets: &[SetRef<'a>],
+        budget: &Budget,
+    ) -> impl Iterator<Item = Cow<'a, [u8]>> {
         let mut sets = sets.to_vec();
         sets.sort_by_key(|set| set.len());
         let smallest = sets.first().copied();
         sets.retain(|set| smallest.is_some_and(|smallest| !set.is_same(smallest)));
         let members = smallest.into_iter().flat_map(SetRef::iter);
-        members.filter(move |member| sets.iter().all(|set| set.contains(member)))
+        members
+            .take_while(|member| budget.admits_lookup(member))
+            .filter(move |member| sets.iter().all(|set| set.contains(member)))
     }
 
     /// The same as a set.
-    pub(crate) fn intersection(sets: &[SetRef<'_>]) -> Self {
+    pub(crate) fn intersection(sets: &[SetRef<'_>], budget: &Budget) -> Self {
         let smallest = sets.iter().min_by_key(|set| set.len());
         let mut result = match smallest {
             Some(SetRef::Ints(_)) => Self::default(),
             _ => Self::Small(Packed::default()),
         };
-        result.add_all(Self::common(sets));
+        result.add_all(Self::common(sets, budget), budget);
         result.become_ints();
         result
     }
 
-    fn add_all<'a>(&mut self, members: impl Iterator<Item = Cow<'a, [u8]>>) {
-        for member in members {
-            self.add(&member);
+    fn add_all<'a>(&mut self, members: impl Iterator<Item = Cow<'a, [u8]>>, budget: &Budget) {
+        for member in members.take_while(|member| budget.admits_briefly(2 * member.len())) {
+            if self.add(&member) {
+                budget.admits_element(member.len(), 1);
+            }
         }
     }
 
@@ -129,7 +141,7 @@ mod tests {
 
     fn set_of(members: impl IntoIterator<Item = Vec<u8>>) -> Set {
         let mut set = Set::for_members(b"1", 1);
-        set.add_all(members.into_iter().map(Cow::Owned));
+        set.add_all(members.into_iter().map(Cow::Owned), &Budget::default());
         set
     }
 
@@ -169,10 +181,13 @@ mod tests {
                 .filter(|member| !models[1..].iter().any(|model| model.contains(*member)))
                 .cloned()
                 .collect();
-            assert_eq!(sorted(&Set::union(&borrowed)), union);
-            assert_eq!(sorted(&Set::intersection(&borrowed)), common);
-            assert_eq!(sorted(&Set::difference(borrowed[0], &borrowed[1..])), difference);
-            assert_eq!(Set::difference(borrowed[0], &[borrowed[0]]).len(), 0);
+            assert_eq!(sorted(&Set::union(&borrowed, &Budget::default())), union);
+            assert_eq!(sorted(&Set::intersection(&borrowed, &Budget::default())), common);
+            assert_eq!(
+                sorted(&Set::difference(borrowed[0], &borrowed[1..], &Budget::default())),
+                difference
+            );
+            assert_eq!(Set::difference(borrowed[0], &[borrowed[0]], &Budget::default()).len(), 0);
         }
     }
 
@@ -193,7 +208,7 @@ mod tests {
             (&[&some], "listpack"),
             (&[&more], "hashtable"),
         ] {
-            assert_eq!(form(&Set::union(&refs(sets))), becomes);
+            assert_eq!(form(&Set::union(&refs(sets), &Budget::default())), becomes);
         }
         let both = set_of(words(20).chain(numbers(0..20)));
         for (sets, becomes) in [
@@ -204,7 +219,7 @@ mod tests {
             (&[&more], "hashtable"),
             (&[&more, &some], "listpack"),
         ] {
-            assert_eq!(form(&Set::intersection(&refs(sets))), becomes);
+            assert_eq!(form(&Set::intersection(&refs(sets), &Budget::default())), becomes);
         }
         for (first, others, becomes) in [
             (&many, &[&few][..], "hashtable"),
@@ -214,7 +229,10 @@ mod tests {
             (&both, &[&few], "listpack"),
             (&both, &[&some], "intset"),
         ] {
-            assert_eq!(form(&Set::difference(first.as_ref(), &refs(others))), becomes);
+            assert_eq!(
+                form(&Set::difference(first.as_ref(), &refs(others), &Budget::default())),
+                becomes
+            );
         }
     }
 }

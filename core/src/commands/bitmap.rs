@@ -306,8 +306,10 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let values: Vec<_> = values.collect::<Result<_>>()?;
     let length = values.iter().map(|value| value.len()).max().unwrap_or(0);
     view.work().touch(length * values.len());
+    view.budget().reserve(length)?;
     let mut values = values.into_iter();
-    let mut result = values.next().unwrap_or_default().into_owned();
+    let mut result = Vec::with_capacity(length);
+    result.extend_from_slice(&values.next().unwrap_or_default());
     result.resize(length, 0);
     if is_not {
         result.iter_mut().for_each(|byte| *byte = combine(*byte, 0));

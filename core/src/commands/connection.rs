@@ -39,14 +39,14 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-fn echo<'a>(_view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
+fn echo<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let message = args.bytes()?;
     args.end()?;
-    Ok(Reply::bulk_owned(message))
+    Ok(view.budget().own(Reply::bulk(message)))
 }
 
-fn ping<'a>(_view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
+fn ping<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(message) = args.maybe() else { return Ok(Reply::status("PONG")) };
     args.end().map_err(|_| super::wrong_arity("ping"))?;
-    Ok(Reply::bulk_owned(message))
+    Ok(view.budget().own(Reply::bulk(message)))
 }

@@ -46,6 +46,7 @@ pub(super) const FAMILY: Family = Family {
 fn dump<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(value) = view.value(args.bytes()?) else { return Ok(Reply::Nil) };
     view.work().visit(value.content().tree_size().0);
+    view.budget().reserve(value.with(rdb::dump_bytes_max))?;
     Ok(Reply::bulk_owned(value.with(|value| rdb::dump(value, view.now().0))))
 }
 
@@ -59,7 +60,7 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if ttl < 0 {
         return Err(ReplyError::fixed("ERR Invalid TTL value, must be >= 0"));
     }
-    let value = rdb::restore(payload).map_err(Refusal::error)?;
+    let value = rdb::restore(payload, tx.view().budget()).map_err(Refusal::error)?;
     let now = tx.now();
     let expires_at = match (ttl, absolute) {
         (0, _) => None,

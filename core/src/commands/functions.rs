@@ -195,6 +195,7 @@ fn delete(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn dump<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
+    view.budget().reserve(view.libraries().iter().map(|library| library.text().len()).sum())?;
     Ok(Reply::bulk_owned(payloads::dump(view.libraries().iter().map(|library| library.text()))))
 }
 
@@ -209,6 +210,9 @@ fn flush(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     tx.flush_libraries();
     Ok(Reply::Ok)
 }
+
+/// Bytes of the reply of FUNCTION LIST for a library or a function.
+const DESCRIPTION_BYTES: usize = 384;
 
 const HELP: [&str; 19] = [
     "FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -254,6 +258,9 @@ fn list<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name.as_bytes()))
     };
     let all = view.libraries().iter().map(|library| &**library).filter(is_asked);
+    let all = all.take_while(|library| {
+        view.budget().admits((1 + library.functions.len()) * DESCRIPTION_BYTES)
+    });
     Ok(Reply::Array(all.map(|library| describe(library, with_code)).collect()))
 }
 
@@ -313,7 +320,8 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
         ));
     };
-    tx.load_libraries(payloads::restore(payload)?, present)?;
+    let budget = tx.budget();
+    tx.load_libraries(payloads::restore(payload, &budget)?, present)?;
     Ok(Reply::Ok)
 }
 

@@ -8,6 +8,7 @@ use super::no_op::nothing_to_delete;
 use super::scan::{self, ScanOptions, Scanned};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{DATABASES, KeyFacts, Txn, TypeName, View};
+use crate::budget::REPLY_BYTES;
 use crate::canary::{Canary, is_planted};
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
@@ -343,7 +344,7 @@ fn keys<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let pattern = args.bytes()?;
     let mut found = Vec::new();
     view.for_each_key(&mut |key, _| {
-        if view.work().matches(pattern, key) {
+        if view.work().matches(pattern, key) && view.budget().admits(REPLY_BYTES) {
             found.push(Reply::bulk(key));
         }
     });
@@ -359,10 +360,10 @@ fn move_key(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if db == tx.db() {
         return Err(ReplyError::fixed("ERR source and destination objects are the same"));
     }
-    if tx.view().at_db(db).facts(key).is_some() || !tx.copy(key, db, key) {
+    if tx.view().at_db(db).facts(key).is_some() || tx.view().facts(key).is_none() {
         return Ok(Reply::Int(0));
     }
-    tx.remove(key);
+    tx.rename(key, db, key);
     tx.notify_at(tx.db(), "move_from", key);
     tx.notify_at(db, "move_to", key);
     Ok(Reply::Int(1))
@@ -459,7 +460,7 @@ const fn name_of(kind: TypeName) -> &'static str {
 }
 
 fn give_name(tx: &mut Txn<'_>, from: &[u8], to: &[u8]) {
-    tx.rename(from, to);
+    tx.rename(from, tx.db(), to);
     tx.notify_at(tx.db(), "rename_from", from);
     tx.notify_at(tx.db(), "rename_to", to);
 }

@@ -160,6 +160,10 @@ pub(super) const FAMILY: Family = Family {
         },
     ],
 };
+/// Bytes for each member that a search finds: its record, its share of the sort's buffer, and an element of the reply.
+const FOUND_BYTES: usize = 112;
+/// Bytes of the reply for a member's distance, hash and coordinates.
+const DETAILS_BYTES: usize = 320;
 const AREA: &str = "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape";
 
 fn place(longitude: &[u8], latitude: &[u8]) -> Result<Point> {
@@ -245,6 +249,7 @@ fn geohash<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn geopos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let zset = view.get::<Zset>(args.bytes()?)?;
+    view.budget().reserve_each(args.left(), DETAILS_BYTES)?;
     let members = args.rest().iter();
     Ok(Reply::Array(
         members.map(|it| place_of(zset, it).map_or(Reply::NilArray, position)).collect(),
@@ -482,6 +487,8 @@ impl<'a> Query<'a> {
             return Vec::new();
         };
         let mut found = Vec::new();
+        let Told { distance, hash, place } = self.told;
+        let bytes = FOUND_BYTES + if distance || hash || place { DETAILS_BYTES } else { 0 };
         let limit = if self.any { self.count } else { usize::MAX };
         for (from, to) in shape.ranges(middle) {
             let members = zset.iter_from(zset.count_below(from as f64, false));
@@ -491,7 +498,9 @@ impl<'a> Query<'a> {
                 }
                 view.work().visit(1);
                 let place = Point::of_score(score);
-                if let Some(distance) = shape.distance(middle, place) {
+                if let Some(distance) = shape.distance(middle, place)
+                    && view.budget().admits(bytes)
+                {
                     found.push(Found { member, score, place, distance: distance / self.unit });
                 }
             }
@@ -544,7 +553,9 @@ fn search_and_store(
     let by_distance = query.store.is_some_and(|(_, by_distance)| by_distance);
     let first = found.first().map_or(&b""[..], |found| found.member);
     let mut result = Zset::for_members(found.len(), first);
-    for found in &found {
+    for found in
+        found.iter().take_while(|found| view.budget().admits_element(found.member.len(), 2))
+    {
         result.set(found.member, if by_distance { found.distance } else { found.score });
     }
     Ok(Reply::Int(tx.store(target, event, result) as i64))

@@ -6,6 +6,7 @@ use super::args::Args;
 use super::scan::{self, ScanOptions, Scanned};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, random};
 use crate::access::{Txn, View};
+use crate::budget::REPLY_BYTES;
 use crate::collections::{Hash, HashRef};
 use crate::error::{ReplyError, Result};
 use crate::number::{Extended, int_bytes, parse_int};
@@ -244,14 +245,16 @@ fn hget<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 /// A hash whose fields are all looked at, with those that have ended.
-fn walked<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Option<HashRef<'a>>> {
+/// Reserves `replies` elements of the reply for each field.
+fn walked<'a>(view: &View<'a>, mut args: Args<'_>, replies: usize) -> Result<Option<HashRef<'a>>> {
     let hash = view.get::<Hash>(args.bytes()?)?;
     view.work().visit(hash.map_or(0, HashRef::ended));
+    view.budget().reserve_each(hash.map_or(0, HashRef::len), replies * REPLY_BYTES)?;
     Ok(hash)
 }
 
 fn hgetall<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    let hash = walked(view, args)?;
+    let hash = walked(view, args, 2)?;
     Ok(Reply::Map(hash.into_iter().flat_map(HashRef::iter).map(pair).collect()))
 }
 
@@ -289,7 +292,7 @@ fn hincrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> 
 }
 
 fn hkeys<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    let hash = walked(view, args)?;
+    let hash = walked(view, args, 1)?;
     let fields = hash.into_iter().flat_map(HashRef::iter);
     Ok(Reply::Array(fields.map(|(field, _)| Reply::bulk(field)).collect()))
 }
@@ -324,14 +327,23 @@ fn hrandfield<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let hash = view.get::<Hash>(key)?;
     let ending = hash.filter(|hash| hash.ended() > 0);
     view.work().visit(ending.map_or(0, |hash| hash.len() + hash.ended()));
+    view.budget().reserve_each(ending.map_or(0, HashRef::len), size_of::<[&[u8]; 2]>())?;
     let lasting: Vec<_> = ending.into_iter().flat_map(HashRef::iter).collect();
     let choose = |count| match hash {
         Some(_) if !lasting.is_empty() => {
             let nth = |rank| lasting.get(rank).copied();
-            random::choose(view.seed(), count, lasting.len(), lasting.iter().copied(), nth)
+            random::choose(
+                (view.seed(), view.budget()),
+                count,
+                lasting.len(),
+                lasting.iter().copied(),
+                nth,
+            )
         }
         Some(hash) => {
-            random::choose(view.seed(), count, hash.len(), hash.iter(), |rank| hash.nth(rank))
+            random::choose((view.seed(), view.budget()), count, hash.len(), hash.iter(), |rank| {
+                hash.nth(rank)
+            })
         }
         None => Ok(Vec::new()),
     };
@@ -382,7 +394,7 @@ fn hstrlen<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn hvals<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    let hash = walked(view, args)?;
+    let hash = walked(view, args, 1)?;
     let fields = hash.into_iter().flat_map(HashRef::iter);
     Ok(Reply::Array(fields.map(|(_, value)| Reply::bulk(value)).collect()))
 }

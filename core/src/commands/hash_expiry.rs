@@ -1,8 +1,6 @@
 //! Deadlines of fields of hashes, and what reads or sets fields together with them. Table first; handlers below in the same order.
 //! Scripts: tests/scripts/hash.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::args::Args;
@@ -10,6 +8,7 @@ use super::expiry::{ExpiryOption, deadline_or_past, invalid};
 use super::repetition::refuse_repetition;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Txn, View};
+use crate::budget::ELEMENT_BYTES;
 use crate::collections::Hash;
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
@@ -214,8 +213,8 @@ fn hgetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     })?;
     match lifetime {
         FieldLifetime::Unsaid => {
-            let value = |field: &&[u8]| value(field).map(<[u8]>::to_vec);
-            Ok(Reply::Array(fields.iter().map(value).map(owned_or_nil).collect()))
+            let value = |field| value(field).map_or(Reply::Nil, Reply::bulk);
+            Ok(tx.view().budget().own(Reply::Array(fields.iter().map(value).collect())))
         }
         FieldLifetime::Word => take_values(tx, key, fields, "hpersist", |hash, field| {
             let has_deadline = hash.as_ref().deadline(field).is_some_and(|at| at != NEVER);
@@ -226,6 +225,7 @@ fn hgetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         }),
         FieldLifetime::Until(at) => {
             let end = End::of(tx, at);
+            reserve_deadlines(tx, fields)?;
             take_values(tx, key, fields, end.event(), |hash, field| {
                 end.give(hash, field);
                 true
@@ -374,6 +374,7 @@ fn expire(
         return Ok(answers(fields.iter().map(|_| NO_FIELD)));
     }
     let end = End::of(tx, at);
+    reserve_deadlines(tx, fields)?;
     tx.edit::<Hash, _>(key, end.event(), |hash| {
         let allows = |old| condition.allows(old, at);
         let expire = |field: &&[u8]| {
@@ -507,8 +508,7 @@ impl<'a> Wanted<'a> {
                 refuse_second(must_be_there.is_some(), twice)?;
                 must_be_there = Some(is("FXX"));
             } else {
-                let shown = String::from_utf8_lossy(word);
-                return Err(ReplyError::made(format!("ERR unknown argument: {shown}")));
+                return Err(ReplyError::made([b"ERR unknown argument: ", word].concat()));
             }
         }
         let words = words.ok_or_else(|| super::wrong_arity(form.command))?;
@@ -538,16 +538,24 @@ fn take_values(
     event: &str,
     change: impl Fn(&mut Hash, &[u8]) -> bool,
 ) -> Result<Reply<'static>> {
+    let budget = tx.budget();
     tx.edit::<Hash, _>(key, event, |hash| {
         let mut has_changed = false;
         let take = |field: &&[u8]| {
-            let value = hash.as_ref().get(field)?.to_vec();
+            let value =
+                hash.as_ref().get(field).filter(|value| budget.admits_copy(value))?.to_vec();
             has_changed |= change(hash, field);
             Some(value)
         };
         let values = fields.iter().map(take).map(owned_or_nil).collect();
         (Reply::Array(values), has_changed)
     })
+}
+
+/// Reserves what a deadline for each of these fields stores, in two trees.
+fn reserve_deadlines(tx: &mut Txn<'_>, fields: &[&[u8]]) -> Result<()> {
+    tx.expect_edits(2 * fields.len());
+    tx.view().budget().reserve_each(2, fields.iter().map(|field| field.len() + ELEMENT_BYTES).sum())
 }
 
 fn owned_or_nil(value: Option<Vec<u8>>) -> Reply<'static> {

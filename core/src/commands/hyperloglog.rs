@@ -2,12 +2,12 @@
 //! tests/scripts/hyperloglog.
 
 use alloc::borrow::Cow;
-use alloc::format;
-use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::args::Args;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Expiry, Txn, View};
+use crate::budget::REPLY_BYTES;
 use crate::error::{ReplyError, Result};
 use crate::events::Class;
 use crate::hyperloglog::{self as sketch, Damaged, Registers};
@@ -120,6 +120,12 @@ fn put(tx: &mut Txn<'_>, key: &[u8], bytes: &[u8]) {
     tx.notify(Class::String, "pfadd", key);
 }
 
+/// Copies a stored value in order to change it. A string that merely begins like a HyperLogLog may be of any length.
+fn copied(tx: &Txn<'_>, bytes: &[u8]) -> Result<Vec<u8>> {
+    tx.view().budget().reserve(2 * bytes.len())?;
+    Ok(bytes.to_vec())
+}
+
 fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, elements) = (args.bytes()?, args.rest());
     let old = stored(&tx.view(), key)?;
@@ -132,7 +138,7 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         tx.notify(Class::String, "pfadd", key);
         return Ok(Reply::flag(true));
     }
-    let old = old.map(Cow::into_owned);
+    let old = old.map(|old| copied(tx, &old)).transpose()?;
     let mut is_changed = old.is_none();
     let mut bytes = old.unwrap_or_else(sketch::empty);
     for element in elements {
@@ -168,7 +174,7 @@ fn pfdebug(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let Some(bytes) = stored(&tx.view(), key)? else {
         return Err(ReplyError::fixed("ERR The specified key does not exist"));
     };
-    let (mut bytes, was_dense) = (bytes.to_vec(), sketch::is_dense(&bytes));
+    let (mut bytes, was_dense) = (copied(tx, &bytes)?, sketch::is_dense(&bytes));
     let is = |name: &str| what.eq_ignore_ascii_case(name.as_bytes());
     if is("ENCODING") {
         return Ok(Reply::status(if was_dense { "dense" } else { "sparse" }));
@@ -181,8 +187,7 @@ fn pfdebug(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         return Ok(Reply::bulk_owned(sketch::runs_of(&bytes)));
     }
     if !(is("GETREG") || is("TODENSE")) {
-        let what = String::from_utf8_lossy(what);
-        return Err(ReplyError::made(format!("ERR Unknown PFDEBUG subcommand '{what}'")));
+        return Err(ReplyError::made([b"ERR Unknown PFDEBUG subcommand '", what, b"'"].concat()));
     }
     if !was_dense {
         sketch::make_dense(&mut bytes)?;
@@ -194,6 +199,7 @@ fn pfdebug(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let mut registers = sketch::NO_REGISTERS;
     sketch::merge(&mut registers, &bytes)?;
     tx.view().work().visit(registers.len());
+    tx.view().budget().reserve_each(registers.len(), REPLY_BYTES)?;
     Ok(Reply::Array(registers.iter().map(|value| Reply::Int(i64::from(*value))).collect()))
 }
 
@@ -202,7 +208,8 @@ fn pfmerge(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = keys.first().copied().ok_or(ReplyError::SYNTAX)?;
     let mut registers = sketch::NO_REGISTERS;
     let is_dense = merged(&tx.view(), keys, &mut registers)?;
-    let mut bytes = stored(&tx.view(), key)?.map_or_else(sketch::empty, Cow::into_owned);
+    let mut bytes =
+        stored(&tx.view(), key)?.map_or_else(|| Ok(sketch::empty()), |old| copied(tx, &old))?;
     if is_dense {
         sketch::make_dense(&mut bytes)?;
     }

@@ -10,6 +10,7 @@ use super::args::Args;
 use super::no_op::{nothing_to_move, nothing_to_pop};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, wrong_arity};
 use crate::access::{Txn, View};
+use crate::budget::REPLY_BYTES;
 use crate::collections::{End, List};
 use crate::error::{ReplyError, Result};
 use crate::events::Class;
@@ -245,6 +246,9 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
+/// An edit in the middle of a list copies a leaf that is this many times as large as usual.
+const SEALED_LEAF_EDITS: usize = 4;
+
 fn lindex<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(list) = view.get::<List>(args.bytes()?)? else { return Ok(Reply::Nil) };
     let rank = rank_of(args.int()?, list.len());
@@ -264,6 +268,7 @@ fn linsert(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let Some(rank) = elements.position(|own| own == pivot) else {
         return Ok(Reply::Int(-1));
     };
+    tx.expect_edits(SEALED_LEAF_EDITS);
     let length = tx.edit(key, "linsert", |list: &mut List| {
         list.insert(rank + usize::from(behind), element);
         (list.len(), true)
@@ -306,6 +311,7 @@ fn lpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
             matching
                 .skip(behind)
                 .take(count.unwrap_or(1))
+                .take_while(|_| view.budget().admits(REPLY_BYTES))
                 .map(|(at, _)| if back { length - 1 - at } else { at })
                 .map(|rank| Reply::Int(rank as i64))
                 .collect()
@@ -329,6 +335,7 @@ fn lrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, start, stop) = (args.bytes()?, args.int()?, args.int()?);
     let Some(list) = view.get::<List>(key)? else { return Ok(Reply::Array(Vec::new())) };
     let range = span(start, stop, list.len());
+    view.budget().reserve_each(range.len(), REPLY_BYTES)?;
     Ok(Reply::Array(list.iter_from(range.start).take(range.len()).map(Reply::bulk).collect()))
 }
 
@@ -345,6 +352,7 @@ fn lrem(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let view = tx.view();
     let elements = elements.inspect(|_| view.work().visit(1));
     let matching = elements.enumerate().filter(|(_, own)| *own == element).take(most);
+    let matching = matching.take_while(|_| view.budget().admits(size_of::<usize>()));
     let mut ranks: Vec<usize> =
         matching.map(|(at, _)| if back { length - 1 - at } else { at }).collect();
     if ranks.is_empty() {
@@ -353,6 +361,7 @@ fn lrem(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if back {
         ranks.reverse();
     }
+    tx.expect_edits(SEALED_LEAF_EDITS * ranks.len());
     tx.edit(key, "lrem", |list: &mut List| {
         list.remove_all(&ranks);
         (Reply::Int(ranks.len() as i64), true)
@@ -364,6 +373,7 @@ fn lset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let length = tx.get::<List>(key)?.ok_or(ReplyError::NO_SUCH_KEY)?.len();
     let (index, element) = (args.int()?, args.bytes()?);
     let rank = rank_of(index, length).ok_or(ReplyError::fixed("ERR index out of range"))?;
+    tx.expect_edits(SEALED_LEAF_EDITS);
     tx.edit(key, "lset", |list: &mut List| {
         list.replace(rank, element);
         (Reply::Ok, true)
@@ -582,8 +592,11 @@ pub(super) const fn popped(end: End) -> &'static str {
 
 /// Takes the element at one end of a list; none if there is no list.
 pub(super) fn pop_one(tx: &mut Txn<'_>, key: &[u8], end: End) -> Result<Option<Vec<u8>>> {
+    let budget = tx.budget();
     tx.edit(key, popped(end), |list: &mut List| {
-        let element = list.pop(end);
+        let rank = if end == End::Left { 0 } else { list.len().saturating_sub(1) };
+        let fits = list.get(rank).is_some_and(|element| budget.admits_copy(element));
+        let element = if fits { list.pop(end) } else { None };
         let takes = element.is_some();
         (element, takes)
     })
@@ -599,13 +612,15 @@ pub(super) fn pop_some(
     if tx.get::<List>(key)?.is_none() {
         return Ok(None);
     }
+    let budget = tx.budget();
     tx.edit(key, popped(end), |list: &mut List| {
         let (length, taken) = (list.len(), count.min(list.len()));
         let elements = match end {
             End::Left => list.iter_from(0),
             End::Right => list.iter_back_from(length),
         };
-        let elements = elements.take(taken).map(<[u8]>::to_vec).collect();
+        let elements = elements.take(taken).take_while(|element| budget.admits_copy(element));
+        let elements = elements.map(<[u8]>::to_vec).collect();
         match end {
             _ if taken == 0 => {}
             End::Left => list.trim(taken, length),
@@ -625,6 +640,7 @@ pub(super) fn move_one(
 ) -> Result<Option<Vec<u8>>> {
     let Some(list) = tx.get::<List>(from)? else { return Ok(None) };
     let rank = if out == End::Left { 0 } else { list.len() - 1 };
+    tx.view().budget().reserve_each(3, list.get(rank).map_or(0, <[u8]>::len))?;
     let element = list.get(rank).map(<[u8]>::to_vec);
     tx.get::<List>(to)?;
     if from == to {

@@ -123,8 +123,12 @@ impl<'a> Way<'a> {
         }
         let count = how.most.min(length);
         let first = if out == End::Left { 0 } else { length - count };
+        let budget = tx.view().budget();
+        let fits = |element: &&[u8]| {
+            budget.admits_copy(element) && budget.admits_element(element.len(), 1)
+        };
         let mut moved: Vec<Vec<u8>> =
-            list.iter_from(first).take(count).map(<[u8]>::to_vec).collect();
+            list.iter_from(first).take(count).take_while(fits).map(<[u8]>::to_vec).collect();
         if how.one_by_one && out == into {
             moved.reverse();
         }

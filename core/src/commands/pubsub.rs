@@ -9,7 +9,7 @@ use super::lookup::wrong_subcommand;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
-use crate::pubsub::Kind;
+use crate::pubsub::{Kind, SUBSCRIPTION_MEMORY_BYTES};
 use crate::reply::Reply;
 
 type Run = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
@@ -289,6 +289,9 @@ fn begin(
     if !tx.has_room_for(names) {
         return Err(Txn::SUBSCRIPTIONS_FULL);
     }
+    tx.view()
+        .budget()
+        .reserve(names.iter().map(|name| 2 * name.len() + SUBSCRIPTION_MEMORY_BYTES).sum())?;
     let confirmed = names.iter().map(|name| {
         tx.subscribe(kind, name);
         confirmation(tx, kind, word, Some(name))
@@ -347,12 +350,13 @@ fn names_of<'a>(view: &View<'a>, args: Args<'_>, kind: Kind) -> Result<Reply<'a>
     let fits = |name: &[u8]| pattern.is_none_or(|pattern| view.work().matches(pattern, name));
     let names = view.subscribed(kind).map(|(name, _)| name).inspect(|_| view.work().visit(1));
     let names = names.filter(|name| fits(name));
-    Ok(Reply::Array(names.map(Reply::bulk).collect()))
+    Ok(Reply::Array(view.budget().collect(names.map(Reply::bulk))))
 }
 
 /// Each name that is asked for, and how many are subscribed to it.
 fn counts<'a>(view: &View<'a>, mut args: Args<'_>, kind: Kind) -> Reply<'a> {
     let names = args.rest().iter().skip(1); // behind the subcommand
+    let names = names.take_while(|name| view.budget().admits_copy(name));
     let pairs = names.flat_map(|name| {
         [Reply::bulk_owned(*name), Reply::Int(view.subscribers(kind, name) as i64)]
     });

@@ -4,6 +4,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::args::Args;
+use crate::budget::{Budget, REPLY_BYTES};
 use crate::error::{ReplyError, Result};
 use crate::rng::Rng;
 
@@ -11,6 +12,8 @@ use crate::rng::Rng;
 const REPEATED_MAX: u64 = 1 << 20;
 /// Where more than one element of so many is wanted, walking over all is faster than finding each.
 const WALK_ONE_OF: usize = 8;
+/// Bytes for each chosen element: its rank, its place in the result, and two elements of the reply.
+pub(super) const CHOSEN_BYTES: usize = 4 * REPLY_BYTES;
 
 /// How many elements are wanted: negative with repetition.
 pub(super) fn count(args: &mut Args<'_>) -> Result<i64> {
@@ -45,7 +48,7 @@ pub(super) fn rank(rng: &mut Rng, length: usize) -> usize {
 /// # Errors
 /// With repetition, more are wanted than there is room for.
 pub(super) fn choose<T: Clone>(
-    seed: u64,
+    (seed, budget): (u64, &Budget),
     count: i64,
     length: usize,
     mut all: impl Iterator<Item = T>,
@@ -60,12 +63,15 @@ pub(super) fn choose<T: Clone>(
         if wanted > REPEATED_MAX {
             return Err(ReplyError::fixed("ERR value is out of range"));
         }
+        budget.reserve_each(wanted as usize, CHOSEN_BYTES)?;
         if wanted <= (length / WALK_ONE_OF) as u64 {
             return Ok((0..wanted).filter_map(|_| at(rank(&mut rng, length))).collect());
         }
+        budget.reserve_each(length, size_of::<T>())?;
         let all: Vec<T> = all.collect();
         return Ok((0..wanted).filter_map(|_| all.get(rank(&mut rng, length)).cloned()).collect());
     }
+    budget.reserve_each(wanted.min(length as u64) as usize, CHOSEN_BYTES)?;
     let Some(wanted) = usize::try_from(wanted).ok().filter(|wanted| *wanted < length) else {
         return Ok(all.collect());
     };
@@ -86,7 +92,8 @@ mod tests {
     use super::*;
 
     fn chosen(seed: u64, count: i64, length: usize) -> Vec<usize> {
-        choose(seed, count, length, 0..length, Some).expect("the count is small")
+        choose((seed, &Budget::default()), count, length, 0..length, Some)
+            .expect("the count is small")
     }
 
     #[test]
@@ -104,7 +111,7 @@ mod tests {
                 assert!(choice.len() as i64 == count && choice.iter().all(|rank| *rank < length));
             }
         }
-        assert!(choose(1, -(1 << 21), 3, 0..3, Some).is_err());
+        assert!(choose((1, &Budget::default()), -(1 << 21), 3, 0..3, Some).is_err());
         assert!(chosen(1, i64::MIN + 1, 0).is_empty());
     }
 

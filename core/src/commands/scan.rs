@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use crate::access::View;
+use crate::budget::REPLY_BYTES;
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
 
@@ -53,7 +54,9 @@ impl<'a> ScanOptions<'a> {
 
     /// Whether the pattern, if there is one, matches.
     pub(super) fn fits(&self, view: &View<'_>, word: &[u8]) -> bool {
+        // A match takes up to two elements of the reply, and a score in digits.
         self.pattern.is_none_or(|pattern| view.work().matches(pattern, word))
+            && view.budget().admits(3 * REPLY_BYTES)
     }
 }
 

@@ -8,6 +8,7 @@ use super::no_op::nothing_to_pop;
 use super::scan::{self, ScanOptions, Scanned};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, random};
 use crate::access::{Txn, View};
+use crate::budget::{Budget, REPLY_BYTES};
 use crate::collections::{Set, SetRef};
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
@@ -292,7 +293,7 @@ fn scard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn sdiff<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(owned(&difference(&all(view, args.rest())?)))
+    Ok(owned(&difference(&all(view, args.rest())?, view.budget()), view.budget()))
 }
 
 fn sdiffcard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -300,30 +301,31 @@ fn sdiffcard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let sets = all(view, keys)?;
     let Some((Some(first), others)) = sets.split_first() else { return Ok(Reply::Int(0)) };
     let is_left = |member: &Cow<'_, [u8]>| !others.iter().flatten().any(|it| it.contains(member));
-    Ok(Reply::Int(first.iter().filter(is_left).take(limit).count() as i64))
+    let members = first.iter().take_while(|member| view.budget().admits_lookup(member));
+    Ok(Reply::Int(members.filter(is_left).take(limit).count() as i64))
 }
 
 fn sdiffstore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (to, keys) = (args.bytes()?, args.rest());
-    let result = difference(&all(&tx.view(), keys)?);
+    let result = difference(&all(&tx.view(), keys)?, tx.view().budget());
     Ok(Reply::Int(tx.store(to, "sdiffstore", result) as i64))
 }
 
 fn sinter<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let sets = present(view, args.rest())?.unwrap_or_default();
-    Ok(Reply::Set(Set::common(&sets).map(Reply::Bulk).collect()))
+    Ok(Reply::Set(view.budget().collect(Set::common(&sets, view.budget()).map(Reply::Bulk))))
 }
 
 fn sintercard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (keys, limit) = keys_and_limit(&mut args, "")?;
     let sets = present(view, keys)?.unwrap_or_default();
-    Ok(Reply::Int(Set::common(&sets).take(limit).count() as i64))
+    Ok(Reply::Int(Set::common(&sets, view.budget()).take(limit).count() as i64))
 }
 
 fn sinterstore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (to, keys) = (args.bytes()?, args.rest());
     let result = match present(&tx.view(), keys)? {
-        Some(sets) => Set::intersection(&sets),
+        Some(sets) => Set::intersection(&sets, tx.view().budget()),
         None => Set::default(),
     };
     Ok(Reply::Int(tx.store(to, "sinterstore", result) as i64))
@@ -336,6 +338,7 @@ fn sismember<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn smembers<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let set = view.get::<Set>(args.bytes()?)?;
+    view.budget().reserve_each(set.map_or(0, SetRef::len), REPLY_BYTES)?;
     Ok(Reply::Set(set.into_iter().flat_map(SetRef::iter).map(Reply::Bulk).collect()))
 }
 
@@ -377,8 +380,10 @@ fn spop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let count = parse_int(count).and_then(|count| usize::try_from(count).ok());
     let count = count.ok_or(ReplyError::fixed("ERR value is out of range, must be positive"))?;
     let mut rng = Rng::seeded(tx.view().seed());
+    let budget = tx.budget();
+    tx.expect_edits(count);
     let mut popped = tx.edit::<Set, _>(key, "spop", |set| {
-        let popped = pop(set, count, &mut rng);
+        let popped = pop(set, count, &mut rng, &budget);
         let has_changed = !popped.is_empty();
         (popped, has_changed)
     })?;
@@ -394,7 +399,9 @@ fn srandmember<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let set = view.get::<Set>(key)?;
     let choose = |count| match set {
         Some(set) => {
-            random::choose(view.seed(), count, set.len(), set.iter(), |rank| set.nth(rank))
+            random::choose((view.seed(), view.budget()), count, set.len(), set.iter(), |rank| {
+                set.nth(rank)
+            })
         }
         None => Ok(Vec::new()),
     };
@@ -431,21 +438,21 @@ fn sscan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 fn sunion<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let sets: Vec<SetRef<'_>> = all(view, args.rest())?.into_iter().flatten().collect();
     Ok(match &sets[..] {
-        [one] => Reply::Set(one.iter().map(Reply::Bulk).collect()),
-        _ => owned(&Set::union(&sets)),
+        [one] => Reply::Set(view.budget().collect(one.iter().map(Reply::Bulk))),
+        _ => owned(&Set::union(&sets, view.budget()), view.budget()),
     })
 }
 
 fn sunioncard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (keys, limit) = keys_and_limit(&mut args, "APPROX")?; // the exact number comes close enough
     let sets: Vec<SetRef<'_>> = all(view, keys)?.into_iter().flatten().collect();
-    Ok(Reply::Int(Set::union(&sets).len().min(limit) as i64))
+    Ok(Reply::Int(Set::union(&sets, view.budget()).len().min(limit) as i64))
 }
 
 fn sunionstore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (to, keys) = (args.bytes()?, args.rest());
     let sets: Vec<SetRef<'_>> = all(&tx.view(), keys)?.into_iter().flatten().collect();
-    let result = Set::union(&sets);
+    let result = Set::union(&sets, tx.view().budget());
     Ok(Reply::Int(tx.store(to, "sunionstore", result) as i64))
 }
 
@@ -491,23 +498,26 @@ fn present<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Option<Vec<SetRef<'a>>
     Ok(sets)
 }
 
-fn difference(sets: &[Option<SetRef<'_>>]) -> Set {
+fn difference(sets: &[Option<SetRef<'_>>], budget: &Budget) -> Set {
     match sets {
         [Some(first), others @ ..] => {
             let others: Vec<SetRef<'_>> = others.iter().copied().flatten().collect();
-            Set::difference(*first, &others)
+            Set::difference(*first, &others, budget)
         }
         _ => Set::default(),
     }
 }
 
-fn owned(set: &Set) -> Reply<'static> {
-    Reply::Set(set.iter().map(|member| Reply::bulk_owned(member.into_owned())).collect())
+fn owned(set: &Set, budget: &Budget) -> Reply<'static> {
+    budget.own(Reply::Set(budget.collect(set.iter().map(Reply::Bulk))))
 }
 
 /// Takes `count` random members out. Where few are left, they are put into a new set, as in Redis, whose form is that of so few.
-fn pop(set: &mut Set, count: usize, rng: &mut Rng) -> Vec<Reply<'static>> {
-    let reply = |member: Cow<'_, [u8]>| Reply::bulk_owned(member.into_owned());
+fn pop(set: &mut Set, count: usize, rng: &mut Rng, budget: &Budget) -> Vec<Reply<'static>> {
+    if !budget.admits(count.min(set.len()) * 2 * REPLY_BYTES) {
+        return Vec::new();
+    }
+    let reply = |member: Cow<'_, [u8]>| budget.own(Reply::Bulk(member));
     let left = set.len().saturating_sub(count);
     if count == 0 || left.saturating_mul(LEFT_ONE_OF) > count {
         let ranks = random::ranks(rng, count, set.len());
@@ -523,7 +533,9 @@ fn pop(set: &mut Set, count: usize, rng: &mut Rng) -> Vec<Reply<'static>> {
     let mut popped = Vec::with_capacity(set.len() - left);
     for (rank, member) in set.iter().enumerate() {
         if stay.remove(&rank) {
-            new.add(&member);
+            if budget.admits_element(member.len(), 1) {
+                new.add(&member);
+            }
         } else {
             popped.push(reply(member));
         }

@@ -11,6 +11,7 @@ use super::args::Args;
 use super::lookup::sort_target;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Txn, View};
+use crate::budget::REPLY_BYTES;
 use crate::collections::{End, Hash, List};
 use crate::error::{ReplyError, Result};
 use crate::number::{parse_double, parse_int};
@@ -59,7 +60,10 @@ fn sort(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let found = query.run(&view)?;
     let target = query.store.ok_or(ReplyError::SYNTAX)?;
     let mut list = List::default();
-    found.iter().for_each(|found| list.push(End::Right, found.as_deref().unwrap_or_default()));
+    let elements = found.iter().map(|found| found.as_deref().unwrap_or_default());
+    for element in elements.take_while(|element| view.budget().admits_element(element.len(), 1)) {
+        list.push(End::Right, element);
+    }
     Ok(Reply::Int(tx.store(target, "sortstore", list) as i64))
 }
 
@@ -73,6 +77,8 @@ fn reply(found: Vec<Option<Cow<'_, [u8]>>>) -> Reply<'_> {
 
 /// The most that GET patterns may find in the log: the same long value can be found for each element, on every node.
 const FOUND_BYTES_MAX: usize = 256 << 20;
+/// Bytes for each element that is sorted: the element and its weight, in the input, the output and the buffer of the sort.
+const SORTED_BYTES: usize = 128;
 
 /// What is asked for.
 struct Query<'a> {
@@ -151,6 +157,7 @@ impl<'q> Query<'q> {
                         "ERR the GET patterns find too much; nothing was stored",
                     ));
                 }
+                view.budget().reserve(2 * REPLY_BYTES)?;
                 found.push(part);
             }
         }
@@ -172,6 +179,8 @@ impl<'q> Query<'q> {
         let (from, gathered) = if self.keeps_order { (start, count) } else { (0, length) };
         let (up, back) = (!self.descending || !self.keeps_order, length - from);
         view.work().visit(gathered);
+        let is_set = matches!(collection, Some(CollectionRef::Set(_)));
+        view.budget().reserve_each(if is_set { length } else { gathered }, SORTED_BYTES)?;
         let elements = match collection {
             Some(CollectionRef::List(list)) => {
                 let elements = if up { list.iter_from(from) } else { list.iter_back_from(back) };
@@ -273,6 +282,7 @@ fn look_up<'a>(view: &View<'a>, pattern: &[u8], element: &Cow<'a, [u8]>) -> Opti
         Some(at) if shown(rest).len() > at + 2 => (rest.get(..at)?, rest.get(at + 2..)),
         _ => (rest, None),
     };
+    view.budget().admits_briefly(pattern.len() + element.len()).then_some(())?;
     let key = [prefix, element, postfix].concat();
     let found = match field {
         Some(field) => view.get::<Hash>(&key).ok()??.get(field),

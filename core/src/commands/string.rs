@@ -358,7 +358,7 @@ fn getex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         lifetime.eat(&mut args, "PERSIST")?;
     }
     let Some(old) = tx.view().string(key)? else { return Ok(Reply::Nil) };
-    let old = Reply::bulk_owned(old.into_owned());
+    let old = tx.view().budget().own(Reply::Bulk(old));
     match lifetime.expiry(tx.now(), "getex", Expiry::Clear, Expiry::Keep)? {
         Expiry::At(at) => drop(tx.set_expiry(key, Some(at))),
         Expiry::Clear if tx.view().facts(key).is_some_and(|facts| facts.expires_at.is_some()) => {
@@ -445,6 +445,7 @@ fn lcs<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
     ))?;
     view.work().touch(2 * bytes); // written and read
+    view.budget().reserve(bytes)?;
     let table = Table::new(&one, &other);
     let length = Reply::Int(i64::from(table.length()));
     if is_length {
@@ -629,7 +630,10 @@ fn strlen<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 /// The string as a reply of its own, nil if there is none.
 fn old_value(tx: &Txn<'_>, key: &[u8]) -> Result<Reply<'static>> {
-    Ok(tx.view().string(key)?.map_or(Reply::Nil, |value| Reply::bulk_owned(value.into_owned())))
+    Ok(tx
+        .view()
+        .string(key)?
+        .map_or(Reply::Nil, |value| tx.view().budget().own(Reply::Bulk(value))))
 }
 
 pub(super) fn set_value(tx: &mut Txn<'_>, key: &[u8], value: &[u8], expiry: Expiry) {

@@ -53,6 +53,7 @@ impl Keyspace {
         let after = Share::of(&mut self.scratch, &new, WHOLE);
         self.work.touch(after.hashed_bytes);
         database.used_bytes = database.used_bytes - before.used_bytes + after.used_bytes;
+        self.used_bytes = self.used_bytes - before.used_bytes + after.used_bytes;
         database.deadlines.exchange_fields(&old, &new);
         self.settle(place, after.terms.wrapping_sub(before.terms));
     }
@@ -71,6 +72,7 @@ impl Keyspace {
             (Share::of(&mut self.scratch, &old, WHOLE), Share::of(&mut self.scratch, &new, WHOLE));
         self.work.touch(after.hashed_bytes);
         database.used_bytes = database.used_bytes - before.used_bytes + after.used_bytes;
+        self.used_bytes = self.used_bytes - before.used_bytes + after.used_bytes;
         if old.record.expires_at != record.expires_at {
             let hash = hash_of(self.hash_key, old.key);
             let twin = slot.has_deadline_twin(self.hash_key, hash, place.position);
@@ -92,6 +94,7 @@ impl Keyspace {
         let item = slot.item(place.position);
         let share = Share::of(&mut self.scratch, &item, (from, to));
         database.used_bytes -= share.used_bytes;
+        self.used_bytes -= share.used_bytes;
         let at = item.record.expires_at;
         if at != NEVER {
             let hash = hash_of(self.hash_key, item.key);
@@ -109,6 +112,7 @@ impl Keyspace {
         let share = Share::of(&mut self.scratch, &item, (from, to));
         self.work.touch(share.hashed_bytes);
         database.used_bytes += share.used_bytes;
+        self.used_bytes += share.used_bytes;
         let at = item.record.expires_at;
         if at != NEVER {
             let hash = hash_of(self.hash_key, item.key);

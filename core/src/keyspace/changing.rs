@@ -106,6 +106,11 @@ impl Keyspace {
         self.charge(before, after);
     }
 
+    /// Records that the last change has copied `bytes` of a tree that the undo list shares.
+    pub(crate) const fn note_copies(&mut self, bytes: usize) {
+        self.undo.note_copies(bytes);
+    }
+
     /// Not where a snapshot needs the value as it is: it gets a clone, but only if something changes.
     fn may_lend(&self, place: Place) -> bool {
         let frozen = self.databases[place.db].frozen.as_ref();
@@ -133,7 +138,7 @@ impl Keyspace {
         self.work.write(before.bytes.abs_diff(after.bytes));
         if before.entries > 0 {
             self.work.rework();
-            self.undo.note_change(before.bytes.saturating_sub(after.bytes));
+            self.undo.note_copies(before.bytes.saturating_sub(after.bytes));
         }
     }
 

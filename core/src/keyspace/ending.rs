@@ -33,7 +33,7 @@ impl Keyspace {
                 expired += 1;
             }
         }
-        self.deletions.settle(); // nothing of it is undone, and not every entry has a command behind it
+
         expired
     }
 
@@ -48,6 +48,7 @@ impl Keyspace {
         let deleted_at = database.slots.at(place.slot).deleted_at;
         database.set_deleted_at(place.slot, deleted_at.max(record.changed));
         self.deletions.push(place.db, hash_of(self.hash_key, &key), record.changed);
+        self.reclaim.note_unfreed(record.value.used_bytes() as u64);
         record.value.bury(&mut self.reclaim.grave);
         self.signal_gone(place.db, &key);
         key

@@ -21,15 +21,12 @@ impl Moved {
         self.0.get(&db).is_some_and(|keys| keys.contains(key))
     }
 
-    fn add(&mut self, db: usize, key: &[u8]) {
-        self.0.entry(db).or_default().insert(key.into());
-    }
-
-    /// The value that moved there is in the undo list now, or on its way elsewhere: what comes after it may be forgotten.
-    pub(super) fn settle(&mut self, db: usize, key: &[u8]) {
-        if let Some(keys) = self.0.get_mut(&db) {
-            keys.remove(key);
+    /// Adds a key or removes it, and returns whether it was listed before.
+    pub(super) fn set(&mut self, db: usize, key: &[u8], is_listed: bool) -> bool {
+        if is_listed {
+            return !self.0.entry(db).or_default().insert(key.into());
         }
+        self.0.get_mut(&db).is_some_and(|keys| keys.remove(key))
     }
 
     /// Two databases have got each other's numbers.
@@ -45,18 +42,26 @@ impl Moved {
 }
 
 impl Keyspace {
-    /// Gives the value of a key, with its deadline, to another key of the same database, in place of what that has.
-    pub(crate) fn rename(&mut self, from: Place, to: &[u8]) {
+    /// Adds a key to [`Moved`], or removes it because its old value is now in the undo list or under another name.
+    pub(super) fn list_renamed(&mut self, db: usize, key: Box<[u8]>, is_listed: bool) {
+        let was_listed = self.moved.set(db, &key, is_listed);
+        if was_listed != is_listed {
+            self.undo.push(Undo::Renamed { db, key, was_listed });
+        }
+    }
+
+    /// Moves the value and the deadline of a key to the key `to` in database `db`, and replaces what is there.
+    pub(crate) fn rename(&mut self, from: Place, db: usize, to: &[u8]) {
         self.touch(); // what came with the command before is not of this one
         self.tell_change_at(from); // before the other, as in Redis
         let item = self.item(from);
         let expires_at = item.record.expires_at;
         let is_passing = self.is_passing(from.db, item.record.granted, || item.key);
-        self.put(from.db, to, Value::default(), expires_at);
+        self.put(db, to, Value::default(), expires_at);
         if !is_passing {
-            self.moved.add(from.db, to);
+            self.list_renamed(db, to.into(), true);
         }
-        let to = self.find(from.db, to).expect("it was put there");
+        let to = self.find(db, to).expect("it was put there");
         self.hand_over(from, to);
         self.undo.push(Undo::Moved { from, to });
         self.remove(from);
@@ -92,7 +97,7 @@ mod tests {
         keyspace.commit();
         let before = (keyspace.db(0).digest(), keyspace.held_bytes());
         let place = keyspace.find(0, b"queue").expect("it was set");
-        keyspace.rename(place, b"taken");
+        keyspace.rename(place, 0, b"taken");
         assert!(keyspace.held_bytes() < before.1 + 2000, "it is not there twice");
         assert!(keyspace.find(0, b"queue").is_none());
         for _ in 0..2900 {

@@ -1,8 +1,11 @@
 //! The way back: what a command has changed is undone, and a script that begins again finds everything as it was.
 
 use super::{Keyspace, Place, WHOLE};
+use crate::hash::hash_of;
+use crate::slot::Removal;
 use crate::telling::Lookups;
 use crate::undo::{Kept, Undo};
+use crate::waiters::Waiter;
 
 /// Where everything stood to which a script adds: nothing may tell that it has run before.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,9 +32,7 @@ impl Keyspace {
         match undo {
             Undo::Revision(revision) => {
                 self.revision = revision;
-                self.touched = false;
-                self.edited.clear();
-                self.moved.clear();
+                (self.touched, self.first_revision) = (false, u64::MAX);
             }
             Undo::Pushed { db, slot } => {
                 let position = self.databases[db].slots.at(slot).len() - 1;
@@ -48,8 +49,9 @@ impl Keyspace {
             Undo::Retimed { place, expires_at, changed } => {
                 self.retime(place, expires_at, changed);
             }
-            Undo::Removed { place, old, deleted_at } => {
-                self.deletions.take_back();
+            Undo::Removed(_) => {
+                let Removal { db, slot, position, deleted_at, item: old } = self.undo.pop_removal();
+                let place = Place { db, slot, position };
                 let database = &mut self.databases[place.db];
                 database.set_deleted_at(place.slot, deleted_at);
                 database.freeze(place.slot, Some(place.position));
@@ -58,7 +60,11 @@ impl Keyspace {
                 database.count(place.slot, true);
                 self.join(place, WHOLE, 0);
             }
-            Undo::Overwritten { place, facts, length, offset, bytes } => {
+            Undo::Overwritten { place, facts, length, offset, bytes, is_first } => {
+                if is_first {
+                    let hash = hash_of(self.hash_key, self.item(place).key);
+                    self.edited.remove(&hash);
+                }
                 let left = self.leave(place, WHOLE);
                 let expires_at = self.item(place).record.expires_at;
                 let mut slot = self.slot_mut(place);
@@ -67,9 +73,15 @@ impl Keyspace {
                 self.join(place, WHOLE, left);
             }
             Undo::Moved { from, to } => self.hand_over(to, from),
-            Undo::Flushed { db, old } => self.databases[db] = *old,
+            Undo::Renamed { db, key, was_listed } => drop(self.moved.set(db, &key, was_listed)),
+            Undo::Flushed { db, old, .. } => {
+                self.used_bytes += old.used_bytes;
+                self.databases[db] = *old;
+            }
+            Undo::Blocked(number) => self.waiters.take_back(number),
             Undo::Swapped { one, other, swapped_at } => {
                 self.databases.swap(one, other);
+                self.moved.swap(one, other);
                 (self.databases[one].swapped_at, self.databases[other].swapped_at) = swapped_at;
             }
             Undo::Script(change) => self.scripts.undo(change),
@@ -81,6 +93,23 @@ impl Keyspace {
         }
     }
 
+    /// Starts a script, which can be rolled back without the rest of its request. Pass the result to [`Self::end_script`].
+    pub(crate) const fn begin_script(&mut self) -> u64 {
+        core::mem::replace(&mut self.first_revision, u64::MAX)
+    }
+
+    /// Ends the script that [`Self::begin_script`] started.
+    pub(crate) fn end_script(&mut self, first_revision: u64) {
+        self.first_revision = self.first_revision.min(first_revision);
+    }
+
+    /// Blocks a request. A rollback removes it again.
+    pub(crate) fn add_waiter(&mut self, waiter: Waiter) {
+        self.undo.push(Undo::Blocked(self.waiters.next_number()));
+        self.waiters.add(waiter);
+    }
+
+    #[inline]
     pub(crate) fn start(&self) -> Start {
         Start {
             mark: self.mark(),

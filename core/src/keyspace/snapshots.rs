@@ -22,8 +22,42 @@ impl Keyspace {
     /// No snapshot is under way any more.
     pub(crate) fn thaw(&mut self) {
         self.is_frozen = false;
+        self.reclaim.note_unfreed(self.frozen_bytes());
         self.flushed.drain(..).for_each(|database| self.reclaim.raze(database));
         self.databases.iter_mut().for_each(|database| database.thaw(&mut self.reclaim.grave));
+    }
+
+    /// Whether this replica holds memory that the others may not: for a snapshot in progress, or of deleted values.
+    #[inline]
+    pub(crate) const fn holds_local_memory(&self) -> bool {
+        self.is_frozen || self.reclaim.unfreed_bytes() > 0
+    }
+
+    /// An upper bound of the bytes of deleted values that are not freed yet.
+    pub(crate) const fn unfreed_bytes(&self) -> u64 {
+        self.reclaim.unfreed_bytes()
+    }
+
+    fn frozen_parts(&self) -> impl Iterator<Item = &Frozen> {
+        self.databases.iter().chain(&self.flushed).filter_map(|database| database.frozen.as_deref())
+    }
+
+    /// Lets the snapshot in progress copy `bytes` from now on, in equal shares for its databases.
+    pub(crate) fn allow_snapshot_copies(&mut self, bytes: u64) {
+        let share = bytes / self.frozen_parts().count().max(1) as u64;
+        let frozen = self.databases.iter_mut().filter_map(|database| database.frozen.as_mut());
+        frozen.for_each(|frozen| frozen.allow_copies(share));
+    }
+
+    /// Bytes that the snapshot in progress may still copy.
+    pub(crate) fn snapshot_copies_left(&self) -> u64 {
+        let live = self.databases.iter().filter_map(|database| database.frozen.as_ref());
+        live.filter_map(|frozen| frozen.copies_left()).fold(0, u64::saturating_add)
+    }
+
+    /// Whether the snapshot in progress had no memory to keep a key that changed.
+    pub(crate) fn has_snapshot_overflowed(&self) -> bool {
+        self.frozen_parts().any(|frozen| frozen.copies_left().is_none())
     }
 
     /// The database that had this number when the keyspace was frozen, if something of it is still to be written.

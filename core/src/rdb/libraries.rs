@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::read::Reader;
 use super::{Refusal, VERSION_WRITTEN, body, finish, write};
+use crate::budget::Budget;
 use crate::error::ReplyError;
 
 /// What stands in front of a library.
@@ -27,10 +28,11 @@ pub(crate) fn dump<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
 ///
 /// # Errors
 /// Redis's texts for what is none: here for the payload, and later for what stands in it, behind which nothing comes.
-pub(crate) fn restore(
-    payload: &[u8],
-) -> Result<impl Iterator<Item = Result<Vec<u8>, ReplyError>>, ReplyError> {
-    let mut reader = Reader::new(body(payload).map_err(Refusal::error)?);
+pub(crate) fn restore<'a>(
+    payload: &'a [u8],
+    budget: &'a Budget,
+) -> Result<impl Iterator<Item = Result<Vec<u8>, ReplyError>> + use<'a>, ReplyError> {
+    let mut reader = Reader::new(body(payload).map_err(Refusal::error)?, budget);
     Ok(core::iter::from_fn(move || {
         let text = match reader.byte()? {
             LIBRARY => reader.string().ok_or("ERR Failed loading library payload"),
@@ -52,10 +54,11 @@ mod tests {
         let long = vec![7; 20_000];
         let texts = [&b"#!lua name=a\n"[..], b"17", &long];
         let payload = dump(texts.into_iter());
-        let restored: Result<Vec<_>, _> = restore(&payload).expect("it was just dumped").collect();
+        let restored: Result<Vec<_>, _> =
+            restore(&payload, &Budget::default()).expect("it was just dumped").collect();
         assert_eq!(restored.expect("they are libraries"), texts);
         for cut in 0..payload.len() {
-            assert!(restore(&payload[..cut]).is_err(), "{cut}");
+            assert!(restore(&payload[..cut], &Budget::default()).is_err(), "{cut}");
         }
     }
 }

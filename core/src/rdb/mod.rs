@@ -16,6 +16,8 @@ mod ziplist;
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
+use crate::budget::Budget;
+use crate::collections::{Entry, Id};
 use crate::error::ReplyError;
 use crate::record::{NEVER, Value};
 use read::Reader;
@@ -86,12 +88,28 @@ pub(crate) fn dump(value: &Value, now: u64) -> Vec<u8> {
     out
 }
 
+/// An upper bound of the memory that [`dump`] needs for a value.
+pub(crate) fn dump_bytes_max(value: &Value) -> usize {
+    /// Lists and streams are encoded node by node, and the nodes are copied twice.
+    const NODE_COPIES: usize = 3;
+    match value {
+        Value::List(_) => NODE_COPIES * value.used_bytes(),
+        Value::Stream(stream) => {
+            // Entries share the names of their fields in memory, but not always in a payload.
+            let fields = stream.range(Id::MIN, Id::MAX).flat_map(Entry::fields);
+            NODE_COPIES
+                * (value.used_bytes() + fields.map(|(name, _)| name.len() + 2).sum::<usize>())
+        }
+        _ => value.used_bytes(),
+    }
+}
+
 /// The payload of the same hash with all deadlines of its fields so much later; none if it is no hash that has them.
 pub fn with_later_fields(payload: &[u8], millis: u64) -> Option<Vec<u8>> {
     if !matches!(payload.first()?, &kind::HASH_METADATA | &kind::HASH_LISTPACK_EX) {
         return None;
     }
-    let Value::Hash(mut hash) = restore(payload).ok()? else { return None };
+    let Value::Hash(mut hash) = restore(payload, &Budget::default()).ok()? else { return None };
     let deadline =
         |(field, _): (&[u8], &[u8])| Some((field.to_vec(), hash.as_ref().deadline(field)?));
     let deadlines: Vec<_> =
@@ -112,8 +130,10 @@ pub fn finish(out: &mut Vec<u8>, version: u16) {
 ///
 /// # Errors
 /// It is none.
-pub(crate) fn restore(payload: &[u8]) -> Result<Value, Refusal> {
-    Reader::new(body(payload)?).value().ok_or(Refusal::Format)
+///
+/// Decoding stops with an error when the value exceeds `budget`.
+pub(crate) fn restore(payload: &[u8], budget: &Budget) -> Result<Value, Refusal> {
+    Reader::new(body(payload)?, budget).value().ok_or(Refusal::Format)
 }
 
 /// What stands in front of a payload's version and checksum, if these are right.
@@ -130,7 +150,7 @@ fn body(payload: &[u8]) -> Result<&[u8], Refusal> {
 
 /// The string of an RDB file, which may stand there as a number or compressed; none if it is none.
 pub fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
-    Reader::new(packed).string().map(Cow::into_owned)
+    Reader::new(packed, &Budget::default()).string().map(Cow::into_owned)
 }
 
 #[cfg(test)]
@@ -142,6 +162,10 @@ mod tests {
     use crate::access::TypeName;
     use crate::collections::{End, Hash, Id, List, Set, Stream, Zset};
     use crate::rng::Rng;
+
+    fn restore(payload: &[u8]) -> Result<Value, Refusal> {
+        super::restore(payload, &Budget::default())
+    }
 
     /// Every form of every type, with words of every length class.
     fn values() -> Vec<Value> {

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::stream::read_stream;
 use super::{kind, listpack, lzf, ziplist};
+use crate::budget::Budget;
 use crate::collections::{End, Hash, List, Set, Zset};
 use crate::number::{int_bytes, parse_double, parse_int, signed};
 use crate::record::{STRING_BYTES_MAX, Value};
@@ -22,7 +23,11 @@ type Visit<'v, W> = &'v mut dyn FnMut(W) -> Option<()>;
 type VisitPair<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Option<()>;
 
 /// What is left to be read.
-pub(super) struct Reader<'a>(&'a [u8]);
+pub(super) struct Reader<'a, 'b> {
+    rest: &'a [u8],
+    /// Decoding fails when what is decoded exceeds it.
+    pub(super) budget: &'b Budget,
+}
 
 /// What stands where a length is expected.
 enum Length {
@@ -31,16 +36,19 @@ enum Length {
     Special(u8),
 }
 
-impl<'a> Reader<'a> {
-    pub(super) const fn new(bytes: &'a [u8]) -> Self {
-        Self(bytes)
+impl<'a, 'b> Reader<'a, 'b> {
+    pub(super) const fn new(bytes: &'a [u8], budget: &'b Budget) -> Self {
+        Self { rest: bytes, budget }
     }
 
     /// A type and what follows of it. Bytes behind it are left, as Redis does.
     pub(super) fn value(&mut self) -> Option<Value> {
         let kind = self.byte()?;
         match kind {
-            kind::STRING => self.string().map(|text| Value::string(&text)),
+            kind::STRING => self
+                .string()
+                .filter(|text| self.budget.admits_element(text.len(), 1))
+                .map(|text| Value::string(&text)),
             kind::LIST | kind::LIST_ZIPLIST | kind::LIST_QUICKLIST | kind::LIST_QUICKLIST_2 => {
                 self.list(kind).map(Value::List)
             }
@@ -61,9 +69,9 @@ impl<'a> Reader<'a> {
 
     fn list(&mut self, kind: u8) -> Option<List> {
         let mut list = List::default();
+        let budget = self.budget;
         let mut push = |word: Word<'_>| {
-            list.push(End::Right, &word);
-            Some(())
+            budget.admits_element(word.len(), 1).then(|| list.push(End::Right, &word))
         };
         match kind {
             kind::LIST => self.each_string(&mut push)?,
@@ -86,7 +94,9 @@ impl<'a> Reader<'a> {
 
     fn set(&mut self, kind: u8) -> Option<Set> {
         let mut set = None;
+        let budget = self.budget;
         let mut add = |word: &[u8], count: u64| {
+            budget.admits_element(word.len(), 1).then_some(())?;
             let count = usize::try_from(count).unwrap_or(usize::MAX);
             set.get_or_insert_with(|| Set::for_members(word, count)).add(word).then_some(())
         };
@@ -124,24 +134,28 @@ impl<'a> Reader<'a> {
     }
 
     fn hash(&mut self, kind: u8) -> Option<Hash> {
-        let mut hash = Hash::default();
+        let (mut hash, budget) = (Hash::default(), self.budget);
+        let set = |hash: &mut Hash, field: &[u8], value: &[u8]| {
+            (budget.admits_element(field.len() + value.len(), 1) && hash.set(field, value))
+                .then_some(())
+        };
         match kind {
             kind::HASH => {
                 let count = self.count()?;
                 // More than a small one holds are at least two bytes each.
-                if count <= self.0.len() as u64 / 2 {
+                if count <= self.rest.len() as u64 / 2 {
                     hash.expect(count as usize);
                 }
                 for _ in 0..count {
                     let (field, value) = (self.string()?, self.string()?);
-                    hash.set(&field, &value).then_some(())?;
+                    set(&mut hash, &field, &value)?;
                 }
             }
             kind::HASH_ZIPMAP => ziplist::each_of_zipmap(&self.string()?, &mut |field, value| {
-                hash.set(field, value).then_some(())
+                set(&mut hash, field, value)
             })?,
             _ => self.each_pair(kind == kind::HASH_LISTPACK, &mut |field, value| {
-                hash.set(field, value).then_some(())
+                set(&mut hash, field, value)
             })?,
         }
         (hash.len() > 0).then_some(hash)
@@ -150,7 +164,11 @@ impl<'a> Reader<'a> {
     /// A hash with deadlines of fields: numbers of milliseconds, in one form from just before the first one on. 0 stands for none.
     fn timed(&mut self, kind: u8) -> Option<Hash> {
         let (mut hash, first) = (Hash::default(), u64::from_le_bytes(self.array()?));
+        let budget = self.budget;
         let mut set = |field: &[u8], value: &[u8], at: Option<u64>| {
+            // A field with a deadline is in three trees.
+            (budget.admits_element(field.len(), 3) && budget.admits_element(value.len(), 1))
+                .then_some(())?;
             hash.set(field, value).then_some(())?;
             if let Some(at) = at {
                 (at <= DEADLINE_MAX).then(|| hash.set_deadline(field, at))?;
@@ -181,7 +199,9 @@ impl<'a> Reader<'a> {
 
     fn zset(&mut self, kind: u8) -> Option<Zset> {
         let mut zset = Zset::default();
+        let budget = self.budget;
         let mut set = |member: &[u8], score: f64| {
+            budget.admits_element(member.len(), 2).then_some(())?;
             (!score.is_nan() && zset.set(member, score).is_none()).then_some(())
         };
         match kind {
@@ -224,20 +244,20 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn byte(&mut self) -> Option<u8> {
-        let (&byte, rest) = self.0.split_first()?;
-        self.0 = rest;
+        let (&byte, rest) = self.rest.split_first()?;
+        self.rest = rest;
         Some(byte)
     }
 
     fn take(&mut self, length: u64) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(usize::try_from(length).ok()?)?;
-        self.0 = rest;
+        let (taken, rest) = self.rest.split_at_checked(usize::try_from(length).ok()?)?;
+        self.rest = rest;
         Some(taken)
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
+        let (taken, rest) = self.rest.split_first_chunk()?;
+        self.rest = rest;
         Some(*taken)
     }
 
@@ -272,6 +292,8 @@ impl<'a> Reader<'a> {
                 let packed = self.take(packed)?;
                 let length = usize::try_from(length).ok()?;
                 (length as u64 <= STRING_BYTES_MAX as u64).then_some(())?;
+                // A field and its value may be decompressed at the same time.
+                self.budget.admits_briefly(2 * length).then_some(())?;
                 lzf::decompress(packed, length).map(Cow::Owned)
             }
             Length::Special(_) => None,

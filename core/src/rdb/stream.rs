@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use super::read::Reader;
 use super::write::{put_bytes, put_length, put_string};
 use super::{kind, listpack};
+use crate::budget::Budget;
 use crate::collections::{Entry, Group, Id, Stream};
 use crate::number::{int_bytes, parse_int};
 
@@ -20,6 +21,10 @@ const IS_DELETED: i64 = 1;
 const HAS_SAME_FIELDS: i64 = 2;
 /// Stands for a count that nobody knows.
 const UNKNOWN: u64 = u64::MAX;
+/// Bytes that decoding needs for each field of an entry.
+const FIELD_BYTES: usize = 192;
+/// Bytes of a record in the ledger, or of a pending id in a table.
+const RECORD_BYTES: usize = 64;
 
 // ---- from a stream to bytes ----------------------------------------------------------------------------------------
 
@@ -125,11 +130,11 @@ fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group) {
 // ---- from bytes to a stream ----------------------------------------------------------------------------------------
 
 /// Reads a stream of this type; none if it is none.
-pub(super) fn read_stream(from: &mut Reader<'_>, kind: u8) -> Option<Stream> {
+pub(super) fn read_stream(from: &mut Reader<'_, '_>, kind: u8) -> Option<Stream> {
     let (mut stream, mut last_added) = (Stream::default(), Id::MIN);
     for _ in 0..from.count()? {
         let first = of_raw(from.string()?.as_ref().try_into().ok()?);
-        last_added = add_packed(&mut stream, (first, last_added), &from.string()?)?;
+        last_added = add_packed(&mut stream, (first, last_added), &from.string()?, from.budget)?;
     }
     let length = from.count()?;
     let last = id(from)?;
@@ -152,18 +157,24 @@ fn of_raw(bytes: [u8; 16]) -> Id {
     Id { ms: (both >> 64) as u64, seq: both as u64 }
 }
 
-fn id(from: &mut Reader<'_>) -> Option<Id> {
+fn id(from: &mut Reader<'_, '_>) -> Option<Id> {
     Some(Id { ms: from.count()?, seq: from.count()? })
 }
 
 /// Adds the entries of a listpack that are not deleted, behind `last`; answers the last one's id.
-fn add_packed(stream: &mut Stream, (first, mut last): (Id, Id), bytes: &[u8]) -> Option<Id> {
+fn add_packed(
+    stream: &mut Stream,
+    (first, mut last): (Id, Id),
+    bytes: &[u8],
+    budget: &Budget,
+) -> Option<Id> {
     type Word<'a> = Cow<'a, [u8]>;
     let mut entries = listpack::Entries::new(bytes)?;
     let mut word = || entries.next()?;
     let number = |word: Word<'_>| parse_int(&word);
     let count = number(word()?)?.checked_add(number(word()?)?)?;
     let fields = usize::try_from(number(word()?)?).ok()?;
+    budget.admits_briefly(fields.min(bytes.len()) * FIELD_BYTES).then_some(())?;
     let names: Vec<Word<'_>> = (0..fields).map(|_| word()).collect::<Option<_>>()?;
     (number(word()?)? == 0).then_some(())?;
     for _ in 0..count {
@@ -172,7 +183,11 @@ fn add_packed(stream: &mut Stream, (first, mut last): (Id, Id), bytes: &[u8]) ->
         let id = Id { ms: first.ms.wrapping_add(ms), seq: first.seq.wrapping_add(seq) };
         let mut words: Vec<Word<'_>> = Vec::new();
         if flags & HAS_SAME_FIELDS == 0 {
-            for _ in 0..number(word()?)?.checked_mul(2)? {
+            let fields = number(word()?)?;
+            budget
+                .admits_briefly(usize::try_from(fields).unwrap_or(0).min(bytes.len()) * FIELD_BYTES)
+                .then_some(())?;
+            for _ in 0..fields.checked_mul(2)? {
                 words.push(word()?);
             }
         } else {
@@ -187,22 +202,29 @@ fn add_packed(stream: &mut Stream, (first, mut last): (Id, Id), bytes: &[u8]) ->
         (id > last && !words.is_empty()).then_some(())?;
         last = id;
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+        let before = stream.entries().bytes();
+        budget
+            .admits_briefly(2 * words.iter().map(|word| word.len()).sum::<usize>())
+            .then_some(())?;
         stream.append(id, &words);
+        budget.admits_element(stream.entries().bytes() - before, 1).then_some(())?;
     }
     entries.next()?.is_none().then_some(last)
 }
 
-fn read_group(from: &mut Reader<'_>, stream: &mut Stream, kind: u8) -> Option<()> {
+fn read_group(from: &mut Reader<'_, '_>, stream: &mut Stream, kind: u8) -> Option<()> {
     let (name, last) = (from.string()?, id(from)?);
     let read = match kind {
         kind::STREAM_LISTPACKS => stream.added_up_to(last),
         _ => Some(from.count()?).filter(|read| *read != UNKNOWN),
     };
     stream.ledger.group(&name).is_none().then_some(())?;
+    from.budget.admits_element(name.len() + RECORD_BYTES, 2).then_some(())?;
     let group = stream.ledger.add_group(&name, last, read);
     let (mut pending, mut owned) = (BTreeMap::new(), BTreeMap::new());
     for _ in 0..from.count()? {
         let id = of_raw(from.array()?);
+        from.budget.admits(4 * RECORD_BYTES).then_some(())?;
         pending.insert(id, (u64::from_le_bytes(from.array()?), from.count()?));
     }
     for _ in 0..from.count()? {
@@ -212,6 +234,7 @@ fn read_group(from: &mut Reader<'_>, stream: &mut Stream, kind: u8) -> Option<()
             _ => Some(seen),
         };
         stream.ledger.consumer(&group, &name).is_none().then_some(())?;
+        from.budget.admits_element(name.len() + RECORD_BYTES, 3).then_some(())?;
         let is_made_up = name.is_empty() && seen == 0;
         let consumer = (!is_made_up).then(|| {
             let mut consumer = stream.ledger.add_consumer(&group, &name, seen);

@@ -13,7 +13,7 @@ use crate::acl::Users;
 use crate::canary::{Canary, is_planted};
 use crate::deletions::Deletions;
 use crate::functions::Library;
-use crate::gateway::Gateway;
+use crate::gateway::{Dropped, Gateway};
 use crate::hash::SLOTS;
 use crate::machine::{GatewayState, StateMachine};
 use crate::pubsub::{Kind, Subscriber};
@@ -307,7 +307,7 @@ fn gateway_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<()
     let announced = core::str::from_utf8(body.take(length)?)
         .map_err(|_| SnapshotError::Damaged("an address that is no text"))?;
     let (announced, joined) = (String::from(announced), body.0.to_vec());
-    let (dropped, is_away) = (flags & 1 != 0, flags & 2 != 0);
+    let (dropped, is_away) = (Dropped::of_flags(flags as u8), flags & 2 != 0);
     let gateway = Gateway { state, announced, room_bytes, joined, dropped, is_away };
     machine.gateways.insert(node, gateway);
     Ok(())

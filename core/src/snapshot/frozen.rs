@@ -14,6 +14,9 @@ use crate::mark::{self, Mark};
 use crate::record::{Item, Value};
 use crate::slot::SlotRef;
 
+/// Estimated bytes of a kept item, beside its key and value.
+const KEPT_ITEM_BYTES: usize = 160;
+
 /// See the file's head.
 #[derive(Debug)]
 pub(crate) struct Frozen {
@@ -25,6 +28,8 @@ pub(crate) struct Frozen {
     slots: Vec<Option<Box<FrozenSlot>>>,
     /// What its items take in memory, by the state's own count.
     bytes: u64,
+    /// Bytes that may still be copied before the snapshot's next step. None once they did not suffice: the snapshot is then incomplete.
+    copies_left: Option<u64>,
 }
 
 /// How far a database is written: everything in front of this item of this slot, and so many entries of its value.
@@ -52,7 +57,17 @@ impl FrozenSlot {
 
 impl Frozen {
     pub(crate) const fn new(number: usize) -> Self {
-        Self { number, next: (0, 0), slots: Vec::new(), bytes: 0 }
+        Self { number, next: (0, 0), slots: Vec::new(), bytes: 0, copies_left: Some(u64::MAX) }
+    }
+
+    /// Bytes that may still be copied. None if a key was not kept, so that the snapshot must be abandoned.
+    pub(crate) const fn copies_left(&self) -> Option<u64> {
+        self.copies_left
+    }
+
+    /// Sets the bytes that may be copied from now on.
+    pub(crate) fn allow_copies(&mut self, bytes: u64) {
+        self.copies_left = self.copies_left.map(|_| bytes);
     }
 
     pub(crate) const fn bytes(&self) -> u64 {
@@ -68,7 +83,7 @@ impl Frozen {
 
     /// The slot is about to change, and so is the item at `position` if there is one.
     pub(crate) fn keep(&mut self, number: usize, slot: SlotRef<'_>, position: Option<usize>) {
-        if number < self.next.0 {
+        if number < self.next.0 || self.copies_left.is_none() {
             return;
         }
         if self.slots.is_empty() {
@@ -83,8 +98,14 @@ impl Frozen {
             })
         });
         if let Some(position) = needed {
+            let item = slot.item(position);
+            let copied = KEPT_ITEM_BYTES + item.key.len() + item.record.value.flat().len();
+            self.copies_left = self.copies_left.and_then(|left| left.checked_sub(copied as u64));
+            if self.copies_left.is_none() {
+                return;
+            }
             mark::reached(Mark::SnapshotKeptKey);
-            let mut item = slot.item(position).to_item();
+            let mut item = item.to_item();
             match &mut item.record.value {
                 // What is not written down: every change would copy some of it.
                 Value::Zset(Zset::Large(zset)) => zset.forget_scores(),

@@ -106,20 +106,6 @@ fn restored_keys_are_new() {
     }
 }
 
-/// What a script's commands tell is kept until it has ended: beyond a bound it may write no more, and what it did is told.
-#[test]
-fn a_script_tells_so_much_and_no_more() {
-    let mut world = listening("EA");
-    let large = "x".repeat(40 << 20);
-    let script = format!("SET {large} 1;SET {large} 2;GET k;SET small 1");
-    let command = vec![b"EVAL".to_vec(), script.into_bytes(), b"0".to_vec()];
-    let heard = world.run(0, &[command]);
-    let refused = "-ERR the script publishes too much at once; this command is not run";
-    assert_eq!((heard.words(), heard.messages.len()), (vec![refused], 2));
-    assert_eq!(world.say("EXISTS small"), ":0");
-    assert_eq!(world.script("SET small 1"), "Ok");
-}
-
 /// Settings are part of the digest and of snapshots: a restored replica tells the same, and takes back what did not stand.
 #[test]
 fn settings_are_state() {

@@ -221,16 +221,20 @@ fn what_is_exhausted_is_full() {
     assert_eq!(world.say(&push), ":1", "there is less than there was");
 }
 
-/// The node with the least memory bounds all of them, until it is given up.
+/// The node with the least memory bounds all of them, until it is removed from the cluster. Its room also holds users and scripts.
 #[test]
 fn the_smallest_node_counts() {
     let mut world = with("maxmemory 5000");
     assert_eq!(world.machine.memory_limit(), Some(5000));
     world.say("CONFIG SET room-bytes 1000");
-    assert_eq!((world.machine.memory_limit(), world.machine.room_of(NODE)), (Some(1000), 1000));
-    assert_eq!(world.restored(100).machine.memory_limit(), Some(1000));
+    let limit = world.machine.memory_limit();
+    assert!(
+        limit.is_some_and(|limit| (500..1000).contains(&limit))
+            && world.machine.room_of(NODE) == 1000
+    );
+    assert_eq!(world.restored(100).machine.memory_limit(), limit);
     world.say("CONFIG SET maxmemory 0");
-    assert_eq!(world.machine.memory_limit(), Some(1000), "also where nothing else is said");
+    assert_eq!(world.machine.memory_limit(), limit, "also where nothing else is said");
     world.say(&format!("SET key {:0>2000}", 1));
     let refused = world.say("SET other 1");
     assert!(refused.starts_with(FULL) && refused.contains("can hold 1000 bytes"), "{refused}");
@@ -238,6 +242,8 @@ fn the_smallest_node_counts() {
     assert_eq!(world.say("SET other 1"), FULL, "now it is that one");
     world.say("CONFIG SET maxmemory 0");
     world.entry(&[encode_retire(NODE, 1)]);
+    assert_eq!(world.machine.memory_limit(), limit, "a node that is down may return");
+    world.say(&format!("REMOVED {NODE}"));
     assert_eq!(world.machine.memory_limit(), None);
 }
 

@@ -3,6 +3,7 @@
 #![allow(unreachable_pub)] // a test binary exports nothing
 
 mod acl;
+mod allocations;
 mod budgets;
 mod coverage;
 mod differential;
@@ -11,6 +12,7 @@ mod events;
 mod eviction;
 mod judge;
 mod laws;
+mod memory;
 mod no_ops;
 mod pubsub;
 mod random;

@@ -73,6 +73,11 @@ fn what_is_taken_back_is_not_told() {
     let mut world = World::new();
     assert_eq!(told(&mut world, 0, &["EVAL get\ta;set\ta\t1;set\tb\t1 0"]), "<+a +b");
     assert_eq!(told(&mut world, 0, &["EVAL set\ta\t2;del\tb;!budget 0"]), "");
-    assert_eq!(told(&mut world, 0, &["SET a 3", "EVAL set\ta\t4;set\tc\t1;!panic 0"]), "+a");
+    assert_eq!(told(&mut world, 0, &["SET a 3", "EVAL set\ta\t4;set\tc\t1;!budget 0"]), "+a");
+    assert_eq!(
+        told(&mut world, 0, &["SET a 5", "EVAL set\tc\t1;!panic 0"]),
+        "",
+        "a panic undoes the transaction"
+    );
     assert_eq!(world.say("GET a"), "3");
 }

@@ -436,6 +436,14 @@ impl Config {
         if self.memory_limit == 0 { None } else { Some(data + rest / 4) }
     }
 
+    /// The most that data, the request being applied and a snapshot in progress may take together: five eighths of the memory beside the
+    /// data. The rest is for clients and the allocator. `u64::MAX` if there is no limit.
+    pub(crate) const fn apply_bytes_max(&self) -> u64 {
+        let Some(with_snapshot) = self.snapshot_room_bytes() else { return u64::MAX };
+        let (data, quarter) = (self.room_bytes(), with_snapshot - self.room_bytes());
+        data + quarter * 5 / 2
+    }
+
     /// How long a node may be silent until the leader gives up what its clients wait for, and are subscribed to. Longer than requests wait,
     /// and than any change of leaders takes.
     pub fn session_time(&self) -> Duration {

@@ -85,6 +85,8 @@ pub const ALL: &[Entry] = &[
     streams::ONE_READER_WOKEN,
     memory::LOCKS_EVICTED,
     memory::CHANGED_EVICTED,
+    memory::GROWTH_UNCHARGED,
+    memory::BUDGET_OF_REPLICA,
     Entry::new(
         "transfer-in-pieces",
         Planted::TransferInPieces,

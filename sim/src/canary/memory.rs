@@ -40,3 +40,21 @@ pub(super) const CHANGED_EVICTED: Entry = Entry::new(
     &["replies", "final-state", "durability", "honesty"],
 )
 .found_in("full-memory", 60);
+
+/// The request is rolled back, but only after every replica has allocated the memory.
+pub(super) const GROWTH_UNCHARGED: Entry = Entry::new(
+    "growth-uncharged",
+    Planted::Inside(Canary::GrowthUncharged),
+    "SETRANGE and SETBIT allocate a string before they reserve its memory",
+    &["memory"],
+)
+.found_in("oversized", 10);
+
+/// A node with more memory applies a request that a smaller one refuses.
+pub(super) const BUDGET_OF_REPLICA: Entry = Entry::new(
+    "budget-of-replica",
+    Planted::Inside(Canary::BudgetOfReplica),
+    "each replica decides by its own memory limit whether a request fits",
+    &["equal-state", "replies"],
+)
+.found_in("oversized", 10);

@@ -249,8 +249,8 @@ impl Model {
                 self.evict(pairs);
                 continue;
             }
-            if calls.first().and_then(|call| call.first()).is_some_and(|name| name == b"USED") {
-                continue; // advice of the nodes to each other
+            if request.client == entry::NODE_ITSELF && calls.first().is_some_and(is_about_memory) {
+                continue;
             }
             self.caller = Some(connection_of(parcel, &request));
             let mut done = Executed {
@@ -467,6 +467,12 @@ impl Model {
             None => self.items.remove(key),
         };
     }
+}
+
+/// Whether a node reports which keys were read, or how much data a node can hold. The model needs neither.
+fn is_about_memory(call: &Argv) -> bool {
+    let is = |at: usize, word: &[u8]| call.get(at).is_some_and(|own| own == word);
+    is(0, b"USED") || is(0, b"REMOVED") || is(0, b"CONFIG") && is(2, b"room-bytes")
 }
 
 fn connection_of(parcel: &entry::Parcel<'_>, request: &entry::Request<'_>) -> ConnectionId {

@@ -64,6 +64,9 @@ pub struct Head {
     /// Bytes that all data may take; 0 for any number.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub maxmemory: u64,
+    /// Bytes of memory of the first node; the others have a sixth more. 0 for no limit.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub memory_limit: u64,
     /// How many clients work.
     pub clients: u64,
     /// What they do.
@@ -236,6 +239,7 @@ mod tests {
             request_timeout_ms: 800,
             scrub_pause_ms: SCRUB_PAUSE_MS,
             maxmemory: 0,
+            memory_limit: 0,
             clients: 4,
             mix: Mix::everything(),
             steps: BTreeMap::new(),

@@ -32,6 +32,7 @@ mod lone_node;
 mod lost_quorum;
 mod members;
 mod no_ops;
+mod oversized;
 mod paused_leader_read;
 mod paused_newcomer;
 mod power_cut_all;
@@ -118,6 +119,11 @@ pub const ALL: &[Scenario] = &[
         name: "full-memory",
         story: "the faults of the swarm, over keys that are evicted all the time; locks are not",
         plan: full_memory::plan,
+    },
+    Scenario {
+        name: "oversized",
+        story: "the faults of the swarm, with requests that need more memory than the nodes have",
+        plan: oversized::plan,
     },
     Scenario {
         name: "power-cut-all",
@@ -399,6 +405,7 @@ fn head(seed: u64, draws: &mut Draws, nodes: u64) -> Head {
         scrub_pause_ms: SCRUB_PAUSE_MS,
         clients: draws.between(4, 6),
         maxmemory: 0,
+        memory_limit: 0,
         mix: Mix {
             stale_percent: Draws::new(seed, "stale reads").pick(&[0, 0, 10, 40]),
             ..Mix::draw(draws)

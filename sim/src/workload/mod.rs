@@ -15,6 +15,7 @@ mod locks;
 mod messages;
 mod mix;
 mod operator;
+mod oversized;
 mod queues;
 mod random;
 pub mod registers;
@@ -101,6 +102,8 @@ pub enum Kind {
     Jobs,
     /// Fields of hashes that end: `fields.rs`.
     Fields,
+    /// Requests that need more memory than a node has: `oversized.rs`.
+    Oversized,
 }
 
 impl Kind {
@@ -258,6 +261,7 @@ impl Work {
             Kind::Messages => self.use_channels().await,
             Kind::Copies => self.keep_copies().await,
             Kind::Drawn => self.use_all_commands().await,
+            Kind::Oversized => self.send_oversized().await,
             Kind::Seekers => self.look_for_the_leader().await,
             Kind::Fences => self.fence().await,
             Kind::Jobs => self.work_on_jobs().await,

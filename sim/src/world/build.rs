@@ -177,6 +177,7 @@ fn config_of(id: u64, plan: &Plan) -> Config {
         snapshot_log_bytes: if log_grows(head) { 0 } else { head.snapshot_log_bytes },
         snapshot_log_bytes_min: head.snapshot_log_bytes / LOG_GROWTH,
         answers_no_ops: head.seed >= SHORT_FROM_SEED || head.scenario == NO_OPS,
+        memory_limit: head.memory_limit + if id == 1 { 0 } else { head.memory_limit / 6 },
         held_log_bytes: held_log_bytes(head),
         snapshot_step_bytes: snapshot_step_bytes(head),
         snapshot_pace: snapshot_pace(head),

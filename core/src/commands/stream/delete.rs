@@ -3,9 +3,10 @@
 
 use alloc::vec::Vec;
 
+use super::PENDING_EDITS;
 use super::ids;
 use crate::access::Txn;
-use crate::collections::{Id, Stream};
+use crate::collections::{Group, Id, Stream};
 use crate::commands::args::Args;
 use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
 use crate::error::{ReplyError, Result};
@@ -151,6 +152,8 @@ fn delete(
         return Ok(answers(ids.iter().map(|_| Deleted::Missing).collect()));
     };
     tx.view().work().search(groups * ids.len());
+    tx.view().budget().reserve_each(groups, size_of::<Group>())?;
+    tx.expect_edits(PENDING_EDITS * groups * ids.len());
     let (all, shrinks) = tx.change_stream(key, |stream| {
         let length = stream.len();
         let all: Vec<Deleted> = ids.into_iter().map(|id| one(stream, id)).collect();

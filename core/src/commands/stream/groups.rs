@@ -3,9 +3,10 @@
 
 use alloc::vec::Vec;
 
-use super::{end, id, ids, no_group, show, shown, start};
+use super::{ENTRY_BYTES, PENDING_EDITS, end, id, ids, no_group, show, shown, start};
 use crate::access::{Txn, View};
-use crate::collections::{Consumer, Group, Id, Ledger, Pending, Stream};
+use crate::budget::{Budget, REPLY_BYTES};
+use crate::collections::{Consumer, Entry, Group, Id, Ledger, Pending, Stream};
 use crate::commands::args::Args;
 use crate::commands::lookup::wrong_subcommand;
 use crate::commands::repetition::refuse_repetition;
@@ -210,6 +211,7 @@ struct Claim<'a> {
     is_forced: bool,
     /// Answers ids alone, and counts no delivery.
     only_ids: bool,
+    budget: &'a Budget,
 }
 
 /// What became of an entry that was to be claimed.
@@ -222,9 +224,25 @@ enum Claimed {
 }
 
 impl<'a> Claim<'a> {
-    const fn new(group: Group, consumer: &'a [u8], min_idle: u64, now: u64) -> Self {
+    const fn new(
+        group: Group,
+        consumer: &'a [u8],
+        min_idle: u64,
+        now: u64,
+        budget: &'a Budget,
+    ) -> Self {
         let (is_forced, only_ids) = (false, false);
-        Self { group, consumer, min_idle, at: now, now, deliveries: None, is_forced, only_ids }
+        Self {
+            group,
+            consumer,
+            min_idle,
+            at: now,
+            now,
+            deliveries: None,
+            is_forced,
+            only_ids,
+            budget,
+        }
     }
 
     /// Claims an entry for a consumer.
@@ -240,7 +258,8 @@ impl<'a> Claim<'a> {
         if !pending.as_ref().map_or(self.is_forced, is_idle) {
             return Claimed::No;
         }
-        let answer = if self.only_ids { show(id) } else { shown(entry).into_owned() };
+        let answer =
+            if self.only_ids { show(id) } else { self.budget.own(shown(entry, self.budget)) };
         let before = pending.map_or(1, |pending| pending.deliveries);
         let more = before.saturating_add(u64::from(!self.only_ids));
         stream.ledger.deliver(consumer, id, self.at, self.deliveries.unwrap_or(more));
@@ -290,7 +309,10 @@ fn xautoclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let group = stream.and_then(|stream| stream.ledger.group(name));
     let group = group.ok_or_else(|| no_group(key, name, ""))?;
     let now = tx.now().0;
-    let claim = Claim { only_ids, ..Claim::new(group, consumer, min_idle, now) };
+    let pending = stream.map_or(0, |stream| stream.ledger.pending_count(&group));
+    tx.expect_edits(PENDING_EDITS * count.min(pending));
+    let budget = tx.budget();
+    let claim = Claim { only_ids, ..Claim::new(group, consumer, min_idle, now, &budget) };
     let ((reply, looks), is_new) = tx.change_groups(key, |stream| {
         let work = |stream: &mut Stream, consumer: &mut Consumer| {
             claim_from(&claim, stream, consumer, from, count)
@@ -320,6 +342,7 @@ fn claim_from(
     };
     while looks < most
         && claimed.len() + deleted.len() < count
+        && claim.budget.admits(3 * REPLY_BYTES)
         && let Some(id) = pending_from(stream, next)
     {
         looks += 1;
@@ -342,14 +365,16 @@ fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let group = group.ok_or_else(|| no_group(key, name, ""))?;
     let min_idle = min_idle(args.bytes()?, "XCLAIM")?;
     let now = tx.now().0;
-    let mut claim = Claim::new(group, consumer, min_idle, now);
+    let budget = tx.budget();
+    let mut claim = Claim::new(group, consumer, min_idle, now, &budget);
     let words = args.rest();
     tx.view().work().search(SEARCHES * words.len());
     let ids: Vec<Id> = words.iter().map_while(|word| id(word).ok()).collect();
     let last = claim.options(&words[ids.len()..])?;
     refuse_repetition(ids.iter(), || {
         let entry = |id: &Id| stream.and_then(|stream| stream.get(*id));
-        ids.iter().filter_map(entry).map(|entry| shown(entry).bytes() as u64).sum()
+        let fields = ids.iter().filter_map(entry).flat_map(Entry::fields);
+        fields.map(|(name, value)| (REPLY_BYTES + name.len() + value.len()) as u64).sum()
     })?;
     let (answers, is_new) = tx.change_groups(key, |stream| {
         if last > claim.group.last {
@@ -504,6 +529,10 @@ fn xgroup_createconsumer(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'
 fn xgroup_delconsumer(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let ((key, name), consumer) = (key_and_group(&mut args)?, args.bytes()?);
     let group = known_group(tx, key, name)?;
+    let ledger = &stream_of(tx, key)?.ledger;
+    let owned = ledger.consumer(&group, consumer).map_or(0, |known| ledger.owned_count(&known));
+    tx.view().budget().reserve_each(owned, size_of::<Id>())?;
+    tx.expect_edits(PENDING_EDITS * owned);
     let pending = tx.edit::<Stream, _>(key, "xgroup-delconsumer", |stream| {
         match stream.ledger.consumer(&group, consumer) {
             Some(known) => (stream.ledger.remove_consumer(consumer, &known), true),
@@ -571,7 +600,7 @@ fn summary<'a>(view: &View<'a>, stream: &'a Stream, group: &Group) -> Reply<'a> 
     for (name, consumer) in ledger.consumers(group) {
         view.work().search(1);
         let count = ledger.owned_count(&consumer);
-        if count > 0 {
+        if count > 0 && view.budget().admits(ENTRY_BYTES) {
             let count = Reply::bulk_owned(int_bytes(count as i64));
             consumers.push(Reply::Array([Reply::bulk(name), count].into()));
         }
@@ -643,6 +672,9 @@ impl<'a> PendingRange<'a> {
                 continue;
             }
             let idle = Reply::Int(if pending.is_given_back() { -1 } else { idle as i64 });
+            if !view.budget().admits(ENTRY_BYTES) {
+                break;
+            }
             let owner = ledger.owner(group, &pending);
             let times = Reply::Int(i64::try_from(pending.deliveries).unwrap_or(i64::MAX));
             shown.push(Reply::Array([show(pending.id), Reply::bulk(owner), idle, times].into()));

@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 
 use super::groups::unknown_group;
-use super::{show, shown};
+use super::{ENTRY_BYTES, all_shown, show, shown};
 use crate::access::View;
 use crate::collections::{Consumer, Group, Id, Pending, Stream};
 use crate::commands::args::Args;
@@ -18,6 +18,8 @@ use crate::reply::Reply;
 const NODE_ENTRIES: usize = 100;
 /// What FULL shows of each list if it is not told.
 const SHOWN: usize = 10;
+/// Bytes of a reply that describes a group or a consumer.
+const ABOUT_BYTES: usize = 640;
 
 pub(in crate::commands) const FAMILY: Family = Family {
     group: Families::Stream,
@@ -124,7 +126,13 @@ fn consumers<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
             ("inactive", inactive.map_or(Reply::Int(-1), int)),
         ]))
     };
-    Ok(Reply::Array(ledger.consumers(&group).map(about).collect()))
+    Ok(Reply::Array(
+        ledger
+            .consumers(&group)
+            .take_while(|_| view.budget().admits(ABOUT_BYTES))
+            .map(about)
+            .collect(),
+    ))
 }
 
 fn groups<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -140,7 +148,16 @@ fn groups<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
             ("lag", stream.lag(&group).map_or(Reply::Nil, Reply::Int)),
         ]))
     };
-    Ok(Reply::Array(stream.ledger.groups().map(about).collect()))
+    Ok(Reply::Array(groups_within_budget(view, stream).map(about).collect()))
+}
+
+/// The groups of a stream, as far as their descriptions fit into the budget.
+fn groups_within_budget<'a>(
+    view: &View<'a>,
+    stream: &'a Stream,
+) -> impl Iterator<Item = (Vec<u8>, Group)> + use<'a> {
+    let budget = view.budget();
+    stream.ledger.groups().take_while(|(name, _)| budget.admits(ABOUT_BYTES + name.len()))
 }
 
 fn help<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
@@ -176,18 +193,15 @@ fn stream<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     about.extend(match full {
         None => fields([
             ("groups", Reply::Int(stream.ledger.group_count() as i64)),
-            ("first-entry", first.map_or(Reply::Nil, shown)),
-            ("last-entry", stream.last().map_or(Reply::Nil, shown)),
+            ("first-entry", first.map_or(Reply::Nil, |entry| shown(entry, view.budget()))),
+            ("last-entry", stream.last().map_or(Reply::Nil, |entry| shown(entry, view.budget()))),
         ]),
         Some(count) => {
             let count = if count == 0 { usize::MAX } else { count };
-            let entries = stream.range(Id::MIN, Id::MAX).take(count).map(shown);
-            let groups = stream.ledger.groups();
+            let entries = all_shown(stream.range(Id::MIN, Id::MAX).take(count), view.budget());
+            let groups = groups_within_budget(view, stream);
             let groups = groups.map(|(name, group)| full_group(view, stream, name, &group, count));
-            fields([
-                ("entries", Reply::Array(entries.collect())),
-                ("groups", Reply::Array(groups.collect())),
-            ])
+            fields([("entries", Reply::Array(entries)), ("groups", Reply::Array(groups.collect()))])
         }
     });
     Ok(Reply::Map(about))
@@ -202,14 +216,19 @@ fn full_group<'a>(
     count: usize,
 ) -> Reply<'a> {
     let ledger = &stream.ledger;
-    let pending = ledger.pending_from(group, Id::MIN).take(count).map(|pending| {
+    let pending = ledger.pending_from(group, Id::MIN).take(count);
+    let pending = pending.take_while(|_| view.budget().admits(ENTRY_BYTES)).map(|pending| {
         let owner = Reply::bulk(ledger.owner(group, &pending));
         let [id, at, times] = delivery(&pending);
         Reply::Array([id, owner, at, times].into())
     });
-    let consumers = ledger.consumers(group).map(|(name, consumer)| {
+    let consumers = ledger.consumers(group).take_while(|_| view.budget().admits(ABOUT_BYTES));
+    let consumers = consumers.map(|(name, consumer)| {
         view.work().search(1);
-        let owned = ledger.owned(&consumer, Id::MIN).take(count);
+        let owned = ledger
+            .owned(&consumer, Id::MIN)
+            .take(count)
+            .take_while(|_| view.budget().admits(ENTRY_BYTES));
         let owned = owned.filter_map(|id| ledger.pending(group, id));
         let owned = owned.map(|pending| Reply::Array(delivery(&pending).into()));
         Reply::Map(fields([

@@ -14,6 +14,7 @@ use super::args::Args;
 use super::lookup::wrong_arity;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Txn, View};
+use crate::budget::{Budget, REPLY_BYTES};
 use crate::collections::{Entry, Id, Stream};
 use crate::error::{ReplyError, Result};
 use crate::events::Class;
@@ -117,6 +118,11 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
+/// Bytes of a reply for an entry or a pending id, without its fields.
+const ENTRY_BYTES: usize = 8 * REPLY_BYTES;
+/// Places in the ledger that change when a pending id is delivered again or is removed.
+const PENDING_EDITS: usize = 3;
+
 const INVALID_ID: ReplyError =
     ReplyError::fixed("ERR Invalid stream ID specified as stream command argument");
 
@@ -165,14 +171,23 @@ fn show(id: Id) -> Reply<'static> {
 }
 
 /// An entry as its id, and as its fields with their values.
-fn parts(entry: Entry<'_>) -> [Reply<'_>; 2] {
-    let words = entry.fields().flat_map(|(name, value)| [Reply::Bulk(name), Reply::Bulk(value)]);
+/// Stops early if the budget is exceeded.
+fn parts<'a>(entry: Entry<'a>, budget: &Budget) -> [Reply<'a>; 2] {
+    budget.admits(ENTRY_BYTES);
+    // Values that are stored as integers are printed, which takes an allocation each.
+    let fields = entry.fields().take_while(|_| budget.admits(3 * REPLY_BYTES));
+    let words = fields.flat_map(|(name, value)| [Reply::Bulk(name), Reply::Bulk(value)]);
     [show(entry.id), Reply::Array(words.collect())]
 }
 
 /// The same as an array.
-fn shown(entry: Entry<'_>) -> Reply<'_> {
-    Reply::Array(parts(entry).into())
+fn shown<'a>(entry: Entry<'a>, budget: &Budget) -> Reply<'a> {
+    Reply::Array(parts(entry, budget).into())
+}
+
+/// Entries as elements of a reply. Stops early if the budget is exceeded.
+fn all_shown<'a>(entries: impl Iterator<Item = Entry<'a>>, budget: &Budget) -> Vec<Reply<'a>> {
+    budget.collect(entries.map(|entry| shown(entry, budget)))
 }
 
 fn xadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -197,9 +212,10 @@ fn xadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let id = asked.behind(last, tx.now()).ok_or(ReplyError::fixed(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
+    let budget = tx.budget();
     let trimmed = tx.edit::<Stream, _>(key, "xadd", |stream| {
         stream.add(id, words);
-        (options.trim(stream), true)
+        (options.trim(stream, &budget), true)
     })?;
     if trimmed > 0 {
         tx.notify(Class::Stream, "xtrim", key);
@@ -214,6 +230,7 @@ fn xdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         return Ok(Reply::Int(0));
     }
     let ids = ids(args.rest())?;
+    tx.expect_edits(4 * ids.len()); // the leaves of a stream are four times as large as usual
     let count = tx.edit::<Stream, _>(key, "xdel", |stream| {
         let count = ids.into_iter().filter(|id| stream.delete(*id)).count();
         (count, count > 0)
@@ -228,7 +245,9 @@ fn xlen<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 fn xrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
     let (from, to) = (start(args.bytes()?)?, end(args.bytes()?)?);
-    range(view, args, key, |stream, count| stream.range(from, to).take(count).map(shown).collect())
+    range(view, args, key, |stream, count| {
+        all_shown(stream.range(from, to).take(count), view.budget())
+    })
 }
 
 fn xrevrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -236,7 +255,7 @@ fn xrevrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (to, from) = (args.bytes()?, start(args.bytes()?)?);
     let to = end(to)?;
     range(view, args, key, |stream, count| {
-        stream.range_back(from, to).take(count).map(shown).collect()
+        all_shown(stream.range_back(from, to).take(count), view.budget())
     })
 }
 
@@ -314,8 +333,9 @@ fn xtrim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if tx.get::<Stream>(key)?.is_none() {
         return Ok(Reply::Int(0));
     }
+    let budget = tx.budget();
     let trimmed = tx.edit::<Stream, _>(key, "xtrim", |stream| {
-        let trimmed = options.trim(stream);
+        let trimmed = options.trim(stream, &budget);
         (trimmed, trimmed > 0)
     })?;
     Ok(Reply::Int(trimmed as i64))

@@ -3,8 +3,9 @@
 
 use alloc::vec::Vec;
 
-use super::{id, no_group, parts, show, shown};
+use super::{ENTRY_BYTES, PENDING_EDITS, all_shown, id, no_group, parts, show, shown};
 use crate::access::{Txn, TypeName, View};
+use crate::budget::Budget;
 use crate::canary::{Canary, is_planted};
 use crate::collections::{Consumer, Group, Id, Stream};
 use crate::commands::args::Args;
@@ -182,7 +183,7 @@ fn xread(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {
     let behind = ids_behind(&tx.view(), &asked)?;
     let reply = newer(&tx.view(), &asked, &behind)?;
     if reply != Reply::NilArray || !asked.waits {
-        return Ok(Blocking::Done(reply.into_owned()));
+        return Ok(Blocking::Done(tx.view().budget().own(reply)));
     }
     // It waits for what comes behind the entries that there are now.
     let argv = args.argv();
@@ -226,7 +227,7 @@ fn newer<'a>(view: &View<'a>, asked: &Asked<'_>, behind: &[Id]) -> Result<Reply<
             continue;
         };
         let entries: Vec<Reply<'a>> =
-            stream.range(from, Id::MAX).take(asked.count).map(shown).collect();
+            all_shown(stream.range(from, Id::MAX).take(asked.count), view.budget());
         if !entries.is_empty() {
             found.push((Reply::bulk_owned(key), Reply::Array(entries)));
         }
@@ -257,10 +258,19 @@ fn xreadgroup(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {
         wanted.push((key, behind?));
     }
     let (mut found, mut claim, mut again) = (Vec::new(), asked.claim, None);
+    let budget = tx.budget();
     for (key, behind) in wanted {
         // As in Redis, nothing more is claimed behind a stream whose history is asked for.
         claim = claim.filter(|_| behind.is_none());
-        let reader = Reader { group, consumer, now: tx.now().0, asked: &asked, claim };
+        let reader =
+            Reader { group, consumer, now: tx.now().0, asked: &asked, claim, budget: &budget };
+        if behind.is_some() || claim.is_some() {
+            let pending = tx
+                .get::<Stream>(key)?
+                .and_then(|stream| Some(stream.ledger.pending_count(&stream.ledger.group(group)?)));
+            tx.expect_edits(PENDING_EDITS * asked.count.min(pending.unwrap_or(0)));
+        }
+        budget.reserve(key.len() + 3 * consumer.len())?; // the consumer may be new to each stream
         let (read, is_new) = tx.change_groups(key, |stream| (reader.read(stream, behind), true))?;
         if is_new {
             tx.notify(Class::Stream, "xgroup-createconsumer", key);
@@ -285,6 +295,7 @@ struct Reader<'a> {
     asked: &'a Asked<'a>,
     /// What is claimed of others, as in [`Asked`].
     claim: Option<u64>,
+    budget: &'a Budget,
 }
 
 /// What a stream has for a consumer.
@@ -326,10 +337,13 @@ impl Reader<'_> {
 
     fn history(&self, stream: &mut Stream, group: &Group, consumer: &Consumer, behind: Id) -> Read {
         let pending = behind.next().map(|from| stream.ledger.owned(consumer, from));
-        let ids: Vec<Id> = pending.into_iter().flatten().take(self.asked.count).collect();
+        let ids = pending.into_iter().flatten().take(self.asked.count);
+        let ids: Vec<Id> = ids.take_while(|_| self.budget.admits(ENTRY_BYTES)).collect();
         let looks = ids.len();
         let again = ids.into_iter().map(|id| {
-            let Some(entry) = stream.get(id).map(|entry| shown(entry).into_owned()) else {
+            let Some(entry) =
+                stream.get(id).map(|entry| self.budget.own(shown(entry, self.budget)))
+            else {
                 return Reply::Array([show(id), Reply::NilArray].into()); // it was deleted
             };
             let times = stream.ledger.pending(group, id).map_or(0, |it| it.deliveries);
@@ -354,9 +368,10 @@ impl Reader<'_> {
         let idle = stream.ledger.delivered_from(group, 0).take_while(|(at, _)| *at <= latest);
         let there = idle.inspect(|_| looks += 1).filter_map(|(at, id)| {
             let entry = stream.get(id)?;
-            Some((at, id, parts(entry).map(Reply::into_owned)))
+            Some((at, id, parts(entry, self.budget).map(|part| self.budget.own(part))))
         });
-        let there: Vec<_> = there.take(self.asked.count).collect();
+        let there: Vec<_> =
+            there.take(self.asked.count).take_while(|_| self.budget.admits(ENTRY_BYTES)).collect();
         let claimed = there.into_iter().map(|(at, id, parts)| {
             let times = stream.ledger.pending(group, id).map_or(0, |it| it.deliveries);
             stream.ledger.deliver(consumer, id, self.now, times.saturating_add(1));
@@ -377,8 +392,11 @@ impl Reader<'_> {
         let is_noted = !self.asked.no_ack && !is_planted(Canary::JobUnnoted);
         let from = group.last.next();
         let entries = from.map(|from| stream.range(from, Id::MAX)).into_iter().flatten();
-        let entries = entries.take(self.asked.count.saturating_sub(count)).map(|entry| {
-            let (id, parts) = (entry.id, parts(entry).map(Reply::into_owned));
+        // Each entry becomes pending, which adds to the ledger.
+        let entries = entries.take(self.asked.count.saturating_sub(count));
+        let entries = entries.take_while(|_| self.budget.admits(ENTRY_BYTES)).map(|entry| {
+            let (id, parts) =
+                (entry.id, parts(entry, self.budget).map(|part| self.budget.own(part)));
             let is_claiming = self.claim.is_some();
             (id, if is_claiming { with_delivery(parts, 0, 0) } else { Reply::Array(parts.into()) })
         });

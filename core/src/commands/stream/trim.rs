@@ -4,6 +4,7 @@ use super::delete::{Deleted, References};
 use super::{Id, id};
 use alloc::vec::Vec;
 
+use crate::budget::Budget;
 use crate::collections::Stream;
 use crate::commands::args::Args;
 use crate::error::{ReplyError, Result};
@@ -167,7 +168,7 @@ impl Options {
     }
 
     /// Takes out what is too much; answers how many entries that was.
-    pub(super) fn trim(&self, stream: &mut Stream) -> usize {
+    pub(super) fn trim(&self, stream: &mut Stream, budget: &Budget) -> usize {
         let length = stream.len();
         let beyond = match self.threshold {
             None => 0,
@@ -177,7 +178,13 @@ impl Options {
         let count = if self.is_rough { self.roughly(beyond, length) } else { beyond };
         let references = self.references.unwrap_or_default();
         if references != References::Stay {
-            return self.trim_each(stream, count, references);
+            // The ids are listed, and removing them one by one may copy the whole ledger.
+            let bytes = count * size_of::<Id>() + count.min(1) * stream.ledger.records().bytes();
+            return if budget.admits(bytes) {
+                self.trim_each(stream, count, references)
+            } else {
+                0
+            };
         }
         if count > 0 {
             stream.trim(count);

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use crate::access::{Txn, View};
+use crate::budget::Budget;
 use crate::collections::{SetRef, Zset, ZsetRef};
 use crate::commands::args::Args;
 use crate::error::{ReplyError, Result};
@@ -43,6 +44,9 @@ enum Aggregate {
 /// Members with their scores.
 type Members<'a> = Vec<(Cow<'a, [u8]>, f64)>;
 
+/// Bytes for each member of a result: its place in [`Members`] and in the buffer of the sort, and its elements of the reply.
+const MEMBER_BYTES: usize = 96;
+
 /// What lives at a key.
 #[derive(Clone, Copy)]
 enum Content<'a> {
@@ -56,6 +60,7 @@ struct Source<'a> {
     content: Content<'a>,
     weight: f64,
     work: &'a Work,
+    budget: &'a Budget,
 }
 
 /// A command that has been read.
@@ -65,6 +70,7 @@ struct Call<'a> {
     with_scores: bool,
     /// Where counting may end; 0 if nowhere.
     limit: usize,
+    budget: &'a Budget,
 }
 
 impl Aggregate {
@@ -99,7 +105,7 @@ impl<'a> Source<'a> {
             Some(CollectionRef::Zset(zset)) => Content::Zset(zset),
             Some(_) => return Err(ReplyError::WRONG_TYPE),
         };
-        Ok(Self { content, weight: 1.0, work: view.work() })
+        Ok(Self { content, weight: 1.0, work: view.work(), budget: view.budget() })
     }
 
     fn len(&self) -> usize {
@@ -112,6 +118,7 @@ impl<'a> Source<'a> {
 
     fn score(&self, member: &[u8]) -> Option<f64> {
         self.work.search(1);
+        self.budget.admits_lookup(member).then_some(())?;
         match self.content {
             Content::Nothing => None,
             Content::Set(set) => set.contains(member).then_some(1.0),
@@ -157,7 +164,13 @@ impl<'a> Call<'a> {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let (keys, words) = args.rest().split_at_checked(count).ok_or(ReplyError::SYNTAX)?;
         let sources = keys.iter().map(|key| Source::at(view, key)).collect::<Result<_>>()?;
-        let mut call = Self { sources, aggregate: Aggregate::Sum, with_scores: false, limit: 0 };
+        let mut call = Self {
+            sources,
+            aggregate: Aggregate::Sum,
+            with_scores: false,
+            limit: 0,
+            budget: view.budget(),
+        };
         call.parse_options(words, operation, purpose)?;
         Ok(call)
     }
@@ -220,9 +233,10 @@ impl<'a> Call<'a> {
             for (member, score) in source.iter() {
                 let score = source.weighted(score);
                 match joined.entry(member) {
-                    Entry::Vacant(place) => {
+                    Entry::Vacant(place) if self.budget.admits(2 * MEMBER_BYTES) => {
                         place.insert(score);
                     }
+                    Entry::Vacant(_) => return Vec::new(),
                     Entry::Occupied(mut place) => {
                         let sum = self.aggregate.join(*place.get(), score);
                         place.insert(sum);
@@ -252,14 +266,17 @@ impl<'a> Call<'a> {
     fn difference(&self) -> Members<'a> {
         let Some((first, others)) = self.sources.split_first() else { return Vec::new() };
         let is_left = |member: &[u8]| others.iter().all(|other| other.score(member).is_none());
-        first.iter().filter(|(member, _)| is_left(member)).collect()
+        let left = first.iter().filter(|(member, _)| is_left(member));
+        left.take_while(|_| self.budget.admits(MEMBER_BYTES)).collect()
     }
 
     /// What comes out, in order.
     fn run(&self, operation: Operation) -> Members<'a> {
         let mut members = match operation {
             Operation::Union => self.union(),
-            Operation::Intersection => self.intersection().collect(),
+            Operation::Intersection => {
+                self.intersection().take_while(|_| self.budget.admits(MEMBER_BYTES)).collect()
+            }
             Operation::Difference => self.difference(),
         };
         members.sort_by(|(one, score), (other, other_score)| {
@@ -321,7 +338,9 @@ fn store(
     let mut stored = Zset::default();
     let call = Call::parse(&tx.view(), &mut args, operation, Purpose::Store)?;
     for (member, score) in call.run(operation) {
-        stored.set(&member, score);
+        if call.budget.admits_element(member.len(), 2) {
+            stored.set(&member, score);
+        }
     }
     Ok(Reply::Int(tx.store(target, event, stored) as i64))
 }
@@ -347,8 +366,8 @@ mod tests {
             words.add(&word(2 * number));
             zset.set(&word(3 * number), f64::from(number));
         }
-        let work = Work::default();
-        let source = |content, weight| Source { content, weight, work: &work };
+        let (work, budget) = (Work::default(), Budget::default());
+        let source = |content, weight| Source { content, weight, work: &work, budget: &budget };
         let sources = [
             source(Content::Zset(zset.as_ref()), 2.0),
             source(Content::Set(ints.as_ref()), 3.0),
@@ -356,6 +375,7 @@ mod tests {
         ];
         let mut call = Call {
             sources: sources.into(),
+            budget: &budget,
             aggregate: Aggregate::Sum,
             with_scores: false,
             limit: 0,

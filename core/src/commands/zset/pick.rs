@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use crate::access::View;
 use crate::collections::{Zset, ZsetRef};
 use crate::commands::args::Args;
+use crate::commands::random::CHOSEN_BYTES;
 use crate::commands::scan::{self, ScanOptions, Scanned};
 use crate::error::{ReplyError, Result};
 use crate::number::{parse_int, print_double};
@@ -40,6 +41,8 @@ pub(super) fn zrandmember<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Rep
     if count < 0 && count.unsigned_abs() > REPEATED_MAX {
         return Err(out_of_range);
     }
+    let most = if count < 0 { REPEATED_MAX } else { zset.len() as u64 };
+    view.budget().reserve_each(count.unsigned_abs().min(most) as usize, CHOSEN_BYTES)?;
     let drawn = draw(zset, count, &mut rng);
     Ok(if with_scores {
         let pair = |(member, score)| (Reply::bulk(member), Reply::Double(score));

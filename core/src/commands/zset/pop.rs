@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::access::{Txn, View};
+use crate::budget::REPLY_BYTES;
 use crate::collections::Zset;
 use crate::commands::args::Args;
 use crate::error::{ReplyError, Result};
@@ -30,15 +31,24 @@ pub(in crate::commands) fn pop(
     count: usize,
 ) -> Result<Popped> {
     let event = if end == Extreme::Lowest { "zpopmin" } else { "zpopmax" };
+    let budget = tx.budget();
+    tx.expect_edits(count);
     tx.edit(key, event, |zset: &mut Zset| {
         let (length, count) = (zset.len(), count.min(zset.len()));
-        let from = if end == Extreme::Lowest { 0 } else { length - count };
         let members = match end {
             Extreme::Lowest => zset.as_ref().iter_from(0),
             Extreme::Highest => zset.as_ref().iter_back_from(length),
         };
-        let popped: Popped =
-            members.take(count).map(|(member, score)| (member.to_vec(), score)).collect();
+        // The reply has a copy of each member with its score, and the search in the other tree has another copy.
+        let fits = |member: &[u8]| {
+            budget.admits_copy(member)
+                && budget.admits(2 * REPLY_BYTES)
+                && budget.admits_lookup(member)
+        };
+        let members = members.take(count).take_while(|(member, _)| fits(member));
+        let popped: Popped = members.map(|(member, score)| (member.to_vec(), score)).collect();
+        let count = popped.len();
+        let from = if end == Extreme::Lowest { 0 } else { length - count };
         zset.remove_range(from, from + count);
         (popped, count > 0)
     })

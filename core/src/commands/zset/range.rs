@@ -2,6 +2,7 @@
 
 use super::bound::{By, Range};
 use crate::access::{Txn, View};
+use crate::budget::REPLY_BYTES;
 use crate::collections::{Zset, ZsetRef};
 use crate::commands::args::Args;
 use crate::error::{ReplyError, Result};
@@ -117,7 +118,10 @@ pub(super) fn zrangestore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<
     let query = Query::parse(&mut args, form)?;
     let mut stored = Zset::default();
     if let Some(zset) = tx.get::<Zset>(source)? {
-        for (member, score) in query.select(zset) {
+        let budget = tx.view().budget();
+        for (member, score) in
+            query.select(zset).take_while(|(member, _)| budget.admits_element(member.len(), 2))
+        {
             stored.set(member, score);
         }
     }
@@ -159,7 +163,8 @@ fn answer<'a>(view: &View<'a>, mut args: Args<'_>, form: Form) -> Result<Reply<'
     let key = args.bytes()?;
     let query = Query::parse(&mut args, form)?;
     let Some(zset) = view.get::<Zset>(key)? else { return Ok(Reply::Array([].into())) };
-    let selected = query.select(zset);
+    let bytes = if query.with_scores { 2 * REPLY_BYTES } else { REPLY_BYTES };
+    let selected = query.select(zset).take_while(|_| view.budget().admits(bytes));
     Ok(if query.with_scores {
         let pair = |(member, score)| (Reply::bulk(member), Reply::Double(score));
         Reply::Pairs(selected.map(pair).collect())
@@ -171,10 +176,24 @@ fn answer<'a>(view: &View<'a>, mut args: Args<'_>, form: Form) -> Result<Reply<'
 fn remove(tx: &mut Txn<'_>, mut args: Args<'_>, by: By, event: &str) -> Result<Reply<'static>> {
     let (key, min, max) = (args.bytes()?, args.bytes()?, args.bytes()?);
     let range = Range::parse(by, min, max)?;
+    let Some(zset) = tx.get::<Zset>(key)? else { return Ok(Reply::Int(0)) };
+    let ranks = range.ranks(zset, false);
+    if ranks.is_empty() {
+        return Ok(Reply::Int(0));
+    }
+    if ranks.len() < zset.len() {
+        // Each member is copied to look it up in the other tree, and is removed there by itself.
+        let lengths = zset.iter_from(ranks.start).take(ranks.len()).map(|(member, _)| member.len());
+        tx.view().budget().reserve(lengths.max().unwrap_or(0))?;
+        tx.expect_edits(ranks.len());
+    }
     let removed = tx.edit(key, event, |zset: &mut Zset| {
-        let ranks = range.ranks(zset.as_ref(), false);
-        zset.remove_range(ranks.start, ranks.end);
-        (ranks.len(), !ranks.is_empty())
+        if ranks.len() < zset.len() {
+            zset.remove_range(ranks.start, ranks.end);
+        } else {
+            *zset = Zset::default();
+        }
+        (ranks.len(), true)
     })?;
     Ok(Reply::Int(removed as i64))
 }

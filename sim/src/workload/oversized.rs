@@ -1,0 +1,54 @@
+//! Transactions that make small changes and then may ask for more memory than a node has. The reference state machine says what each must
+//! answer (`model/reference.rs`), and the memory checker finds a node that allocates before it refuses.
+
+use crate::history::Request;
+use crate::value::Argv;
+
+use super::Work;
+
+/// A length that exceeds the replicated budget in the scenario `oversized`, but fits into the memory of its larger nodes.
+const BETWEEN_LIMITS_BYTES: u64 = 58 << 20;
+/// A length that fits on no node.
+const BEYOND_LIMITS_BYTES: u64 = 80 << 20;
+const FITTING_BYTES_MAX: u64 = 2000;
+
+impl Work {
+    pub(super) async fn send_oversized(&mut self) {
+        let depth = self.depth();
+        let requests = (0..depth).map(|_| self.oversized_request()).collect();
+        self.send(requests).await;
+    }
+
+    fn oversized_request(&mut self) -> Request {
+        let length = match self.draws.below(4) {
+            0 => BETWEEN_LIMITS_BYTES,
+            1 => BEYOND_LIMITS_BYTES,
+            _ => self.draws.below(FITTING_BYTES_MAX),
+        };
+        let large = match self.draws.below(3) {
+            0 => format!("SETRANGE large {length} x"),
+            1 => format!("SETBIT large {} 1", 8 * length),
+            _ => format!("BITFIELD large SET u8 #{length} 1"),
+        };
+        let mut lines: Vec<String> =
+            (0..self.draws.below(5)).map(|_| self.small_change()).collect();
+        lines.extend([large, self.small_change()]);
+        let call = |line: &String| -> Argv { line.split(' ').map(Vec::from).collect() };
+        Request::Transaction(lines.iter().map(call).collect())
+    }
+
+    /// A change that a rollback must undo, or a read that shows whether it did.
+    fn small_change(&mut self) -> String {
+        let number = self.draws.below(8);
+        match self.draws.below(8) {
+            0 => "INCR total".to_owned(),
+            1 => format!("SADD members {number}"),
+            2 => format!("SREM members {number}"),
+            3 => format!("SETRANGE text {number} {number}"),
+            4 => "RENAME text renamed".to_owned(),
+            5 => "DEL large renamed".to_owned(),
+            6 => "SMEMBERS members".to_owned(),
+            _ => "MGET total text renamed".to_owned(),
+        }
+    }
+}
