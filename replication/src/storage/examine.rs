@@ -6,7 +6,7 @@ use super::files::read_front;
 use super::record::{HEADER_BYTES, Place, SegmentHeader};
 use super::recovery::{self, Scan};
 use super::segment::segment_of;
-use super::{Doing, LogConfig, NodeMeta, Recovered, StoreError, snapshot};
+use super::{Doing, LogConfig, NodeMeta, Recovered, StoreError, snapshot, unused};
 
 /// What was found in a directory.
 #[derive(Debug)]
@@ -38,13 +38,11 @@ pub fn examine(disk: &impl Disk) -> Result<Examined, StoreError> {
         };
         files.push((name.clone(), told));
     }
+    let empty = || vec!["nothing was ever written here".to_owned()];
     let whole = identity.and_then(|identity| match identity {
+        _ if unused::is_copy(disk, &names)? => Ok(empty()),
         Some((meta, group)) => begins_with(disk, &meta, group, &names),
-        None if files.is_empty() => Ok(vec!["nothing was ever written here".to_owned()]),
-        None => {
-            let why = "it is missing: nothing says whose data this is";
-            Err(StoreError::damaged(disk.describe(super::meta::NAME), 0, why))
-        }
+        None => unused::check(disk, &names).map(|()| empty()),
     });
     Ok(Examined { files, whole })
 }

@@ -34,6 +34,7 @@ mod span;
 mod spare;
 mod syncer;
 mod syncing;
+mod unused;
 mod worker;
 mod writer;
 

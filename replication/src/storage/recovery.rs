@@ -31,7 +31,7 @@ use super::set_aside::{is_aside, set_aside};
 use super::span::{EntryFacts, Span, SpanReader, Waymark};
 use super::{
     Damage, Doing, HardState, LogConfig, LogEntry, SnapshotMeta, StoreError, copied, reserve,
-    snapshot,
+    snapshot, unused,
 };
 
 /// Written again at once, of what nothing says was durable.
@@ -76,8 +76,12 @@ pub async fn open<D: Disk>(
     let described = disk.describe("");
     let disk = OwnFiles::of(disk).doing(|| format!("list {described}"))?;
     let names = disk.list().doing(|| format!("list {described}"))?;
+    if unused::is_copy(&disk, &names)? {
+        return open_unused(disk, config, &names).await;
+    }
     let Some((meta, group_then)) = NodeMeta::load(&disk, &names)? else {
-        return open_unused(disk, config, &names);
+        unused::check(&disk, &names)?;
+        return open_unused(disk, config, &names).await;
     };
     let why = match meta.rejoin {
         Rejoin::Due => Some("this node's log lacked what it had confirmed when it ended"),
@@ -269,53 +273,19 @@ async fn open_anew<D: Disk>(
     Ok((LogStore::new(disk, config, meta), recovered))
 }
 
-/// A directory without an identity: new, or left by a first start that was cut short before it saved one.
-fn open_unused<D: Disk>(
+/// Opens a directory that no node has served from, as a new one.
+async fn open_unused<D: Disk>(
     disk: OwnFiles<D>,
     config: LogConfig,
     names: &[String],
 ) -> Result<(LogStore<D>, Recovered), StoreError> {
-    let origin = origin::look(&disk, None, names)?;
-    if origin == Origin::Copy {
-        return Err(StoreError::Mixed { file: disk.describe(origin::NAME) });
-    }
-    belongings::check_whole(&disk, names, origin)?;
-    for name in names.iter().filter(|name| is_ours(name)) {
-        let unused = segment_of(name) == Some(1) && is_zero_behind(&disk, name, HEADER_BYTES)?;
-        if !unused {
-            let why = "the file `meta` that says whose data this is, is missing";
-            return Err(StoreError::damaged(disk.describe(name), 0, why));
-        }
-    }
-    for name in names.iter().filter(|name| is_ours(name)) {
-        mark::reached(Mark::FirstStartRepeated);
-        remove_if_there(&disk, name)?;
-    }
+    unused::clear(&disk, names).await?;
     Ok((LogStore::new(disk, config, NodeMeta::default()), Recovered::default()))
-}
-
-/// Whether a file holds only zeroes from an offset on. It is read in pieces: nothing has said yet how long it may be.
-fn is_zero_behind(disk: &impl Disk, name: &str, mut at: u64) -> Result<bool, StoreError> {
-    let doing = || format!("read {}", disk.describe(name));
-    let file = disk.open(name).doing(doing)?;
-    let mut piece = vec![0; PIECE_BYTES];
-    loop {
-        let read = file.read_at(&mut piece, at).doing(doing)?;
-        let bytes = piece.get(..read).unwrap_or_default();
-        if bytes.is_empty() || bytes.iter().any(|byte| *byte != 0) {
-            return Ok(bytes.is_empty());
-        }
-        at += read as u64;
-    }
 }
 
 /// Those of the snapshots.
 fn indexes(names: &[String]) -> impl Iterator<Item = u64> {
     names.iter().filter_map(|name| snapshot::index_of(name))
-}
-
-fn is_ours(name: &str) -> bool {
-    segment_of(name).is_some() || snapshot::index_of(name).is_some()
 }
 
 /// What the segments hold, in the order of their groups.

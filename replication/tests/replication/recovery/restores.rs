@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use steadfast_replication::driver::OpenError;
 use steadfast_replication::ports::{Disk, File};
-use steadfast_replication::storage::memory::MemoryDisk;
+use steadfast_replication::storage::memory::{Failure, MemoryDisk};
 use steadfast_replication::storage::{Recovered, StoreError};
 use tokio::task::yield_now;
 
@@ -282,5 +282,51 @@ fn births_that_come_with_names_do_no_harm() {
             go_on(&mut world, &mut draw, 20).await;
             world.close().await;
         }
+    });
+}
+
+/// A complete copy of a directory whose first start was interrupted, at any operation, opens as a directory without data, also after a
+/// crash while it is opened. Seed 1798280950925 at d80fa54 was told that its backup was not unpacked to the end.
+#[test]
+fn a_copy_of_an_interrupted_first_start_opens() {
+    run(async {
+        let mut without_origin = 0;
+        for operation in 1.. {
+            let disk = MemoryDisk::default().born(1);
+            disk.fail_at(operation, Failure::Crash);
+            if World::start(disk.clone(), SMALL).await.is_ok() {
+                break;
+            }
+            let files = disk.files();
+            let has_segment = files.contains_key("log-0000000000000001");
+            without_origin += u32::from(has_segment && !files.contains_key("origin"));
+            for crash in 1.. {
+                let copy = from_files(files.clone()).born(2);
+                copy.fail_at(crash, Failure::Crash);
+                let has_started = World::start(copy.clone(), SMALL).await.is_ok();
+                let mut draw = Draw(crash);
+                let again = opened(copy.after_power_cut(|| draw.below(2) == 0), SMALL).await;
+                let found = again.unwrap_or_else(|error| panic!("{operation}, {crash}: {error}"));
+                assert!(found.entries.is_empty());
+                if has_started {
+                    break;
+                }
+            }
+        }
+        assert!(without_origin > 5, "{without_origin}");
+    });
+}
+
+/// The first bytes of a backup's first segment are not taken for an interrupted first start: the rest may hold data.
+#[test]
+fn a_partly_unpacked_first_segment_is_refused() {
+    run(async {
+        let disk = MemoryDisk::default().born(1);
+        let (mut world, _) = World::start(disk, SMALL).await.expect("it is new");
+        assert!(world.act(&Op::Append { count: 1, bytes: 20 }).await);
+        let name = "log-0000000000000001";
+        let header = world.disk.files()[name][..64].to_vec();
+        let refused = by_itself([(name.to_owned(), header)].into()).await;
+        assert!(matches!(refused, Err(StoreError::Mixed { .. })), "{refused:?}");
     });
 }
