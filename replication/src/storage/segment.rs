@@ -39,6 +39,8 @@ const BUFFER_BYTES_KEPT: usize = 1 << 20;
 const LARGE_GROUP_BYTES: u64 = 128 << 10;
 /// Fewer say nothing of those to come.
 const GROUPS_JUDGED_MIN: u64 = 8;
+/// The first segment on a full disk. It fits into the room that `reserve` keeps.
+const SMALL_SEGMENT_BYTES: u64 = 16 << 10;
 
 /// See the file's head.
 pub struct LogStore<D: Disk> {
@@ -184,24 +186,38 @@ impl<D: Disk> LogStore<D> {
         let new = self.segments.is_empty();
         if new {
             self.meta = meta.clone();
-            match self.roll(0).await {
-                Ok(()) => {}
-                Err(AppendError::Fatal(error)) => return Err(error),
-                Err(AppendError::NoSpace) => {
-                    let doing = format!("begin the log in {}", self.disk.describe(""));
-                    return Err(StoreError::Io {
-                        doing,
-                        source: io::ErrorKind::StorageFull.into(),
-                    });
-                }
-            }
+            self.begin_log().await?;
         }
         reserve::spend(&*self.disk, async || meta.save(&*self.disk, self.opened_at).await).await?;
         if new {
-            super::origin::mark(&*self.disk, meta.storage_id).await?;
+            let mark = async || super::origin::mark(&*self.disk, meta.storage_id).await;
+            reserve::spend(&*self.disk, mark).await?;
         }
         self.meta = meta;
         Ok(())
+    }
+
+    /// Creates the first segment. Without room for a regular one it creates a small one, so that the node starts and waits for room like
+    /// any node on a full disk. A member that has set a damaged log aside has no other way to start.
+    async fn begin_log(&mut self) -> Result<(), StoreError> {
+        let mut begun = self.roll(0).await;
+        if matches!(begun, Err(AppendError::NoSpace)) {
+            tracing::warn!(
+                "the disk of the data directory is nearly full: this node starts, but needs {} free bytes to store more than a few entries",
+                self.config.segment_bytes + self.config.reserve_bytes
+            );
+            let bytes = self.config.segment_bytes.min(SMALL_SEGMENT_BYTES);
+            let fill = async || self.create_spare_file(bytes)?.run().await;
+            self.spare = Spare::Ready(reserve::spend(&*self.disk, fill).await?);
+            begun = self.roll_to(bytes).await;
+        }
+        begun.map_err(|error| match error {
+            AppendError::Fatal(error) => error,
+            AppendError::NoSpace => StoreError::Io {
+                doing: format!("begin the log in {}", self.disk.describe("")),
+                source: io::ErrorKind::StorageFull.into(),
+            },
+        })
     }
 
     /// Keeps room for the next start, if there is any.
@@ -328,9 +344,13 @@ impl<D: Disk> LogStore<D> {
 
     /// Closes the segment in use and begins the next one. A segment that is not the last is durable in whole.
     async fn roll(&mut self, needed: u64) -> Result<(), AppendError> {
+        self.roll_to(self.config.segment_bytes.max(HEADER_BYTES + needed + 64)).await
+    }
+
+    /// Closes the segment in use and begins one of at least `bytes`.
+    async fn roll_to(&mut self, bytes: u64) -> Result<(), AppendError> {
         self.heed_others()?;
         self.sync().await.map_err(AppendError::Fatal)?;
-        let bytes = self.config.segment_bytes.max(HEADER_BYTES + needed + 64);
         while !self.begin_segment(bytes).await? {}
         Ok(())
     }
@@ -424,7 +444,14 @@ impl<D: Disk> LogStore<D> {
         if self.disk.free_bytes().doing(doing)? < bytes + snapshot + self.config.reserve_bytes {
             return Err(AppendError::NoSpace);
         }
-        let file = self.disk.create(SPARE).doing(doing)?;
+        Ok(self.create_spare_file(bytes)?)
+    }
+
+    /// An empty file for the next segment, however little room is left.
+    fn create_spare_file(&self, bytes: u64) -> Result<Fill<D::File>, StoreError> {
+        let described = self.disk.describe(SPARE);
+        remove_if_there(&*self.disk, SPARE)?;
+        let file = self.disk.create(SPARE).doing(|| format!("create {described}"))?;
         Ok(Fill::new(file, bytes, !self.wants_zeroes(), described))
     }
 

@@ -74,6 +74,33 @@ fn a_damaged_log_is_made_good() {
     });
 }
 
+/// A member whose log is damaged starts on a full disk, repeatedly, and rejoins by itself once there is room. Seed 268767022 at dabf108
+/// exited, because the new log's first segment did not fit.
+#[test]
+fn a_damaged_member_starts_on_a_full_disk() {
+    run(async {
+        let net = MemoryNet::new();
+        let (mut nodes, disk) = damaged_second(&net).await;
+        write(&mut nodes, 40).await; // more than the small first segment holds
+        let fill = |disk: &MemoryDisk| {
+            disk.set_capacity(Some(disk.files().values().map(|bytes| bytes.len() as u64).sum()));
+        };
+        fill(&disk);
+        let node = start(&net, 2, disk).await;
+        wait_for("it reports the full disk", || node.status.disk_full()).await;
+        let disk = node.crash().await;
+        fill(&disk);
+        let node = start(&net, 2, disk).await;
+        wait_for("it reports the full disk again", || node.status.disk_full()).await;
+        assert_eq!((rejoin(&node.disk), aside(&node.disk)), (Rejoin::UnderWay, 1));
+        node.disk.set_capacity(None);
+        wait_for("it has rejoined", || rejoin(&node.disk) == Rejoin::Needless).await;
+        nodes.push(node);
+        write(&mut nodes, 3).await;
+        equal(&nodes).await;
+    });
+}
+
 /// As long as one voter has said nothing it listens to nobody: two that have lost their logs, or one and one that is away, elect nobody.
 #[test]
 fn it_waits_for_all_voters() {
