@@ -188,6 +188,8 @@ pub enum Canary {
     TornTailAccepted,
     /// What can't be read in the middle of the log counts as its end.
     DamageTakenForEnd,
+    /// A start does not compare the log with its recorded end.
+    LogEndIgnored,
     /// Compaction looks at the group at which the newest snapshot was taken, not at the entries behind it.
     CompactsTooMuch,
     /// Compaction has no regard for members that are behind.

@@ -30,7 +30,15 @@ pub fn run(directory: &str) -> ExitCode {
     }
     match &examined.whole {
         Ok(sentences) => sentences.iter().for_each(|sentence| println!("{sentence}")),
-        Err(error) => println!("No node starts with this directory: {error}"),
+        Err(error) => {
+            println!("No node starts with this directory: {error}");
+            if let Some(command) = error.salvage_command() {
+                println!(
+                    "A member of three or more voters gets its data back from the others. For a \
+                     single node, restore a backup or run: {command}"
+                );
+            }
+        }
     }
     if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -120,7 +120,9 @@ impl<C: Clock> Shell<C> {
             Err(error) => {
                 return Err(format!(
                     "the snapshot of index {index} can't be read: {error}. The log and the other nodes are untouched; \
-                     restore this data directory from a backup, or replace this node by a new one (steadfast cluster replace)."
+                     restore this data directory from a backup, or replace this node by a new one (steadfast cluster replace). \
+                     A single node without a backup keeps what is still readable with: {}",
+                    steadfast_replication::storage::salvage_command(&self.config.dir)
                 ));
             }
         };

@@ -3,6 +3,7 @@
 use crate::ports::Disk;
 
 use super::files::read_front;
+use super::log_end::{self, LogEnd};
 use super::record::{HEADER_BYTES, Place, SegmentHeader};
 use super::recovery::{self, Scan};
 use super::segment::segment_of;
@@ -33,6 +34,8 @@ pub fn examine(disk: &impl Disk) -> Result<Examined, StoreError> {
             segment_holds(disk, name, segment)
         } else if let Some(index) = snapshot::index_of(name) {
             snapshot_holds(disk, storage_id, index)
+        } else if name == log_end::NAME {
+            end_holds(disk, storage_id, &names)
         } else {
             continue;
         };
@@ -76,6 +79,16 @@ fn segment_holds(disk: &impl Disk, name: &str, segment: u64) -> Result<String, S
         _ => "no entry".to_owned(),
     };
     Ok(format!("{entries}, {} of {} bytes written", scan.end, header.bytes))
+}
+
+fn end_holds(
+    disk: &impl Disk,
+    storage_id: Option<u128>,
+    names: &[String],
+) -> Result<String, StoreError> {
+    let damaged =
+        || StoreError::damaged(disk.describe(log_end::NAME), 0, "it holds no valid record");
+    LogEnd::read(disk, storage_id, names)?.map(|end| end.describe()).ok_or_else(damaged)
 }
 
 fn snapshot_holds(

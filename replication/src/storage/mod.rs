@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ mod belongings;
 mod copied;
 mod examine;
 mod files;
+mod log_end;
 pub mod memory;
 mod meta;
 mod needless;
@@ -40,6 +42,7 @@ mod writer;
 
 pub use arrival::{Arrival, Part, Verdict};
 pub use examine::{Examined, examine, recovered};
+pub use log_end::{LogEnd, recorded_end};
 pub use meta::{Barred, NodeMeta, Rejoin};
 pub use origin::{Origin, origin};
 pub use recovery::{Recovered, example, identity, open, recover_from_bytes};
@@ -229,7 +232,18 @@ pub enum StoreError {
     },
 }
 
+/// The command that salvages the readable part of a damaged data directory.
+pub fn salvage_command(directory: &str) -> String {
+    format!("steadfast recover --dir {directory} --output NEW_DIR --accept-loss")
+}
+
 impl StoreError {
+    /// The command that salvages the directory of a damaged file; `None` for other errors.
+    pub fn salvage_command(&self) -> Option<String> {
+        let Self::Damaged { file, .. } = self else { return None };
+        Some(salvage_command(Path::new(file).parent()?.to_str()?))
+    }
+
     /// Whether there was no room.
     fn is_no_space(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_no_space(source))

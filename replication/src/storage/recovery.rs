@@ -4,7 +4,8 @@
 //! bytes that no sync had covered) or is *damaged*. A torn group was never durable, so no record written after it can name it
 //! as synced. Hence the rule: if any later record says that the missing group was durable, it is damage; else it is cut.
 //! A segment that is not the last was synced in whole before the next was begun, so the next one's first group bears
-//! witness too. Nothing behind a cut can come back: the next write begins a new segment.
+//! witness too. Nothing behind a cut can come back: the next write begins a new segment. A tail that is lost together with its witnesses is
+//! detected by `log_end`.
 //!
 //! A *copy* of a directory (`origin`) may have been taken file by file while the log was written, as `tar` does it: see `copied`.
 
@@ -19,6 +20,7 @@ use crate::ports::{Disk, File};
 
 use super::belongings::{self, Belongings};
 use super::files::{read_exactly, read_front, remove_if_there};
+use super::log_end::{self, LogEnd};
 use super::memory::MemoryDisk;
 use super::meta::{NodeMeta, Rejoin};
 use super::origin::{self, Origin};
@@ -137,6 +139,18 @@ pub(super) fn look(
     group_then: u64,
     names: &[String],
 ) -> Result<Found, StoreError> {
+    let end = LogEnd::read(disk, Some(meta.storage_id), names)?;
+    let found = read_directory(disk, config, meta, (group_then, end), names);
+    found.map_err(|error| log_end::name_missing_entries(disk, end, names, error))
+}
+
+fn read_directory(
+    disk: &impl Disk,
+    config: &LogConfig,
+    meta: &NodeMeta,
+    (group_then, end): (u64, Option<LogEnd>),
+    names: &[String],
+) -> Result<Found, StoreError> {
     let mut recovered = Recovered { meta: Some(meta.clone()), ..Recovered::default() };
     let origin = origin_of(disk, config, meta, names)?;
     let is_copy = origin == Origin::Copy;
@@ -170,12 +184,7 @@ pub(super) fn look(
     }
     let group_then = if is_copy { 0 } else { group_then };
     let group_then = kept.iter().map(|head| head.group).fold(group_then, u64::max);
-    if scan.group < group_then {
-        let last = scan.facts.last().map_or(0, |facts| facts.segment);
-        let why =
-            format!("group {group_then} was durable, but the log ends at group {}", scan.group);
-        return Err(StoreError::damaged(disk.describe(&segment_name(last)), scan.end, why));
-    }
+    recovered.notes.extend(log_end::check(disk, end, &scan, group_then)?);
     let entries = std::mem::take(&mut scan.entries);
     if is_planted(Canary::VoteForgotten) {
         scan.hard_state.vote = 0;
@@ -239,6 +248,7 @@ async fn settle<D: Disk>(
         scan.clean = true;
     }
     reopen_last(&mut store, unsure_from..scan.end, scan.clean).await?;
+    store.create_end_file().await?; // before a copy becomes an original, whose record must not be ahead
     if origin != Origin::Original {
         let is_copy = origin == Origin::Copy;
         let mark = async || {

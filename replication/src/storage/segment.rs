@@ -18,6 +18,7 @@ use crate::durations::Durations;
 use crate::ports::{Disk, File};
 
 use super::files::{birth_of, remove_if_there};
+use super::log_end::{EndFile, Position};
 use super::own_files::OwnFiles;
 use super::record::{
     HEADER_BYTES, Place, Prologue, SECTOR_BYTES, SegmentHeader, encode_group, group_bytes,
@@ -54,6 +55,8 @@ pub struct LogStore<D: Disk> {
     pub(super) segments: VecDeque<SegmentFacts>,
     pub(super) active: Option<Active<D::File>>,
     spare: Spare<D::File>,
+    /// `None` until the log has begun.
+    end_file: Option<EndFile<D::File>>,
     /// Number of the last group written, and of the last one known to be durable.
     pub(super) group: u64,
     pub(super) synced: u64,
@@ -154,6 +157,7 @@ impl<D: Disk> LogStore<D> {
             segments: VecDeque::new(),
             active: None,
             spare: Spare::None,
+            end_file: None,
             unsynced: Unsynced::new(config.fsync),
             group: 0,
             synced: 0,
@@ -351,8 +355,38 @@ impl<D: Disk> LogStore<D> {
     async fn roll_to(&mut self, bytes: u64) -> Result<(), AppendError> {
         self.heed_others()?;
         self.sync().await.map_err(AppendError::Fatal)?;
+        if self.end_file.is_none() {
+            self.create_end_file().await?;
+        }
         while !self.begin_segment(bytes).await? {}
+        self.save_end(false).await.map_err(AppendError::Fatal)
+    }
+
+    /// The end of the log, all of which must be durable.
+    fn end(&self, is_clean_stop: bool) -> Position {
+        assert_eq!(self.synced, self.group, "only a durable end is recorded");
+        let segment = self.segments.back().map_or(0, |facts| facts.segment);
+        Position { segment, group: self.group, index: self.reach, is_clean_stop }
+    }
+
+    /// Replaces `end-of-log` with a file that records the present end.
+    pub(super) async fn create_end_file(&mut self) -> Result<(), StoreError> {
+        let created = EndFile::create(&*self.disk, self.meta.storage_id, self.end(false)).await;
+        self.end_file = Some(created?);
         Ok(())
+    }
+
+    /// Records the end of the synced log, without a further sync.
+    pub(super) fn write_end(&mut self) -> Result<(), StoreError> {
+        let end = self.end(false);
+        self.end_file.as_mut().map_or(Ok(()), |file| file.write(end))
+    }
+
+    /// Records the end of the synced log durably.
+    pub(super) async fn save_end(&mut self, is_clean_stop: bool) -> Result<(), StoreError> {
+        let end = self.end(is_clean_stop);
+        let Some(file) = self.end_file.as_mut() else { return Ok(()) };
+        file.save(end).await
     }
 
     /// False if somebody else's file has taken the name of the spare one: then another is made.

@@ -5,6 +5,7 @@
 use crate::ports::{Disk, File};
 
 use super::files::{birth_of, check_length, read_front, remove_if_there};
+use super::log_end::LogEnd;
 use super::origin::{self, Origin};
 use super::record::{HEADER_BYTES, SegmentHeader};
 use super::segment::{segment_name, segment_of};
@@ -47,6 +48,10 @@ pub(super) fn check(disk: &impl Disk, names: &[String]) -> Result<(), StoreError
             let why = "the file `meta` that says whose data this is, is missing";
             return Err(StoreError::damaged(disk.describe(name), 0, why));
         }
+    }
+    if let Some(end) = LogEnd::read(disk, None, names)?.filter(LogEnd::proves_data) {
+        let why = format!("it is missing together with the log, although {}", end.describe());
+        return Err(StoreError::damaged(disk.describe(meta::NAME), 0, why));
     }
     Ok(())
 }

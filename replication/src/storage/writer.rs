@@ -622,6 +622,7 @@ impl<D: Disk> Writer<D> {
         if self.found_room(written).await? {
             self.store.sync().await?;
             self.sealed = self.store.group;
+            self.store.write_end()?;
         }
         Ok(())
     }
@@ -691,6 +692,7 @@ impl<D: Disk> Writer<D> {
         if self.sealed < self.store.group && !self.no_space {
             self.seal().await?; // so that damage to the last records is never taken for a torn write
         }
+        self.store.save_end(true).await?;
         self.report(LogDone::Closed).await;
         Ok(false)
     }

@@ -11,6 +11,8 @@ mod snapshots;
 
 mod syncs;
 
+mod tails;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -74,6 +76,11 @@ async fn finished(rests: bool) -> (BTreeMap<String, Vec<u8>>, World) {
     (world.disk.files(), world)
 }
 
+/// Whether a start needs the file. `tails` tests damage to `end-of-log`.
+fn holds_data(name: &str) -> bool {
+    !["spare", "end-of-log"].contains(&name)
+}
+
 fn damage_at(outcome: Result<Recovered, StoreError>) -> Result<Recovered, (String, u64)> {
     outcome.map_err(|error| match error {
         StoreError::Damaged { file, offset, why } => {
@@ -111,7 +118,7 @@ fn a_cut_at_any_byte_is_refused() {
     run(async {
         let (files, world) = finished(true).await;
         let newest_snapshot = files.keys().rfind(|name| name.starts_with("snapshot-")).cloned();
-        for (name, bytes) in files.iter().filter(|(name, _)| *name != "spare") {
+        for (name, bytes) in files.iter().filter(|(name, _)| holds_data(name)) {
             for cut in 0..bytes.len() {
                 let mut files = files.clone();
                 files.insert(name.clone(), bytes[..cut].to_vec());
@@ -137,7 +144,7 @@ fn a_cut_at_any_byte_is_refused() {
 fn a_file_longer_than_it_says_is_refused() {
     run(async {
         let (files, world) = finished(true).await;
-        for name in files.keys().filter(|name| *name != "spare") {
+        for name in files.keys().filter(|name| holds_data(name)) {
             let mut files = files.clone();
             let bytes = files.get_mut(name).expect("it is there");
             let length = bytes.len();
@@ -157,15 +164,13 @@ fn a_file_longer_than_it_says_is_refused() {
     });
 }
 
-/// A file that is gone is refused, or was not needed. (Not so the last segment: all before it is whole without it. Its name
-/// was synced before it was used, so no crash takes it.)
+/// A file that is gone is refused, or was not needed.
 #[test]
 fn a_missing_file_is_noticed() {
     run(async {
         let (files, world) = finished(true).await;
-        let last = last_segment(&files);
         let mut refused = 0;
-        for name in files.keys().filter(|name| **name != last) {
+        for name in files.keys() {
             let mut files = files.clone();
             files.remove(name);
             match damage_at(recover_from_bytes(files)) {
@@ -295,6 +300,8 @@ async fn crash_at(operation: u64, config: LogConfig, ops: &[Op]) -> bool {
         let recovered =
             recovered.unwrap_or_else(|error| panic!("operation {operation}, cut {cut}: {error}"));
         let found = world.check(&recovered, at_least);
+        let notes = &recovered.notes;
+        assert!(notes.iter().all(|note| !note.contains("end-of-log")), "false alarm: {notes:?}");
         crash_again(&after, config, &world, found, operation).await;
         go_on(after, config, &world.states[found]).await;
     }
@@ -683,15 +690,8 @@ proptest! {
         run(async {
             let (mut files, world) = finished(true).await;
             let names: Vec<String> = files.keys().cloned().collect();
-            let last = last_segment(&files);
-            let mut last_is_changed = false;
             for (name, at, value, length) in changes {
                 let name = name.get(&names);
-                // Whoever destroys the last group and the seal behind it leaves what a torn write leaves.
-                let length = if *name == last { 1 } else { length };
-                if *name == last && std::mem::replace(&mut last_is_changed, true) {
-                    continue;
-                }
                 let bytes = files.get_mut(name).expect("it is there");
                 let at = at.index(bytes.len());
                 let end = (at + length).min(bytes.len());

@@ -74,6 +74,31 @@ fn a_damaged_log_is_made_good() {
     });
 }
 
+/// A member that has lost its last segment does not vote with the shorter log: it rejoins.
+#[test]
+fn a_member_without_its_last_segment_rejoins() {
+    run(async {
+        let net = MemoryNet::new();
+        let mut nodes = Vec::new();
+        for id in THREE {
+            nodes.push(start(&net, id, MemoryDisk::default().born(id.into())).await);
+        }
+        wait_for("all are registered", || nodes.iter().all(Running::is_registered)).await;
+        write(&mut nodes, 80).await;
+        let disk = nodes.remove(1).crash().await;
+        let segments: Vec<String> =
+            disk.files().into_keys().filter(|name| name.starts_with("log-")).collect();
+        assert!(segments.len() > 1, "{segments:?}");
+        disk.remove(&segments[segments.len() - 1]).expect("it is there");
+        let node = start(&net, 2, disk).await;
+        assert_eq!(rejoin(&node.disk), Rejoin::UnderWay);
+        wait_for("it has rejoined", || rejoin(&node.disk) == Rejoin::Needless).await;
+        nodes.push(node);
+        write(&mut nodes, 3).await;
+        equal(&nodes).await;
+    });
+}
+
 /// A member whose log is damaged starts on a full disk, repeatedly, and rejoins by itself once there is room. Seed 268767022 at dabf108
 /// exited, because the new log's first segment did not fit.
 #[test]

@@ -38,7 +38,7 @@ const PART: &str = "import-under-way.part";
 const PIPE_BYTES: usize = 256 << 10;
 /// What a directory of ours has from its first start on, or the beginnings of those names. Not each of them may be there: one may have been
 /// lost, or is being unpacked.
-const OWN: [&str; 4] = ["meta", "origin", "log-", "snapshot-"];
+const OWN: [&str; 5] = ["meta", "origin", "end-of-log", "log-", "snapshot-"];
 
 /// A client that is served before all others, and alone.
 pub struct Predecessor {

@@ -1,11 +1,12 @@
 //! One node: what was acknowledged is there after `kill -9`, and start-up needs no help.
 
+use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use steadfast_core::reply::Reply;
 
-use crate::harness::{Node, TempDir, steadfast, wait_for};
+use crate::harness::{Node, TempDir, said, steadfast, wait_for};
 
 const WRITERS: usize = 4;
 
@@ -98,6 +99,38 @@ fn polite_ends_exit_with_zero() {
     assert_eq!(client.call(&["GET", "k"]).expect("it serves"), Reply::bulk(b"v"));
     client.send(&["SHUTDOWN"]).expect("it serves");
     assert_eq!(node.exit_code(), Some(0));
+}
+
+/// A node whose last segment was deleted refuses to start, after a clean stop and after a kill. The start and `steadfast check` name the
+/// missing entries and the command that salvages the rest.
+#[test]
+fn lost_last_segment_is_noticed() {
+    for signal in ["TERM", "KILL"] {
+        let dir = TempDir::new();
+        let path = dir.path().display().to_string();
+        let mut node = Node::start(dir.path(), &["--segment-bytes", "64kb"]);
+        let (mut client, value) = (node.client(), "v".repeat(1600));
+        for number in 0..100 {
+            assert_eq!(said(&mut client, &format!("SET key:{number} {value}")), "OK");
+        }
+        node.signal(signal);
+        node.exit_code();
+        let files = fs::read_dir(dir.path()).expect("it is there").flatten();
+        let segments = files.filter(|file| file.file_name().to_string_lossy().starts_with("log-"));
+        let (last, _) = segments
+            .map(|file| (file.path(), fs::read(file.path()).expect("it is a file")))
+            .filter(|(_, bytes)| bytes.windows(4).any(|window| window == b"key:"))
+            .max()
+            .expect("the log holds the keys");
+        fs::remove_file(&last).expect("it is ours");
+
+        let check = steadfast(&["check", &path]).output().expect("it runs");
+        assert!(!check.status.success(), "{signal}: the loss was not noticed");
+        let command = format!("steadfast recover --dir {path} --output NEW_DIR --accept-loss");
+        for text in [String::from_utf8_lossy(&check.stdout).into_owned(), node.refused()] {
+            assert!(text.contains(" are missing") && text.contains(&command), "{signal}: {text}");
+        }
+    }
 }
 
 /// A second process on the same data directory is told so and touches nothing.

@@ -305,7 +305,7 @@ def test_redis_and_steadfast_alternate_in_one_directory(start_redis, start_node,
 
     # Redis runs again. The node must not start until the operator has chosen which data to keep.
     server = start_redis("--appendonly", "yes", directory=directory)
-    node_files = [path for path in directory.iterdir() if path.name.startswith(("log-", "meta", "origin", "snapshot-"))]
+    node_files = [path for path in directory.iterdir() if path.name.startswith(("end-of-log", "log-", "meta", "origin", "snapshot-"))]
 
     def write_is_newer():
         connect(server).set("key", "from Redis again")

@@ -57,6 +57,14 @@ pub(super) const DAMAGE_TAKEN_FOR_END: Entry = Entry::new(
     &["promise", "durability", "one-log"],
 )
 .found_in("bit-rot", 10);
+/// A node votes without entries that it had confirmed.
+pub(super) const LOG_END_IGNORED: Entry = Entry::new(
+    "log-end-ignored",
+    Planted::Inside(Canary::LogEndIgnored),
+    "a log without its last segment counts as complete",
+    &["promise", "durability", "one-log"],
+)
+.found_in("lost-tail", 20);
 /// A start finds a gap.
 pub(super) const COMPACTS_TOO_MUCH: Entry = Entry::new(
     "compacts-too-much",

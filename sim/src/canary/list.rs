@@ -511,6 +511,7 @@ pub const ALL: &[Entry] = &[
     disk::IDENTITY_UNSYNCED,
     disk::TORN_TAIL_ACCEPTED,
     disk::DAMAGE_TAKEN_FOR_END,
+    disk::LOG_END_IGNORED,
     disk::COMPACTS_TOO_MUCH,
     disk::LOG_KEPT,
     disk::INSTALL_NOT_SAVED,

@@ -221,6 +221,11 @@ pub const ALL: &[Scenario] = &[
         plan: spoilt::rots,
     },
     Scenario {
+        name: "lost-tail",
+        story: "a node's last segment is deleted when the two others need it most",
+        plan: spoilt::loses_tail,
+    },
+    Scenario {
         name: "minority-rot",
         story: "logs and snapshots of a minority rot again and again, and are made good by the others, who have troubles of their own",
         plan: spoilt::minority_rots,

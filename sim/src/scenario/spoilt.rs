@@ -20,6 +20,16 @@ pub(super) fn rots(seed: u64) -> Plan {
     })
 }
 
+/// The last of several segments is deleted, and the node starts again.
+pub(super) fn loses_tail(seed: u64) -> Plan {
+    story(seed, "lost-tail", |sketch, node, at, _| {
+        sketch.head.segment_bytes = sketch.draws.pick(&[4096, 16 << 10]);
+        let deletion = Fault::Rot { node, rot: Rot::LastFileDeleted, files: Files::Segments };
+        let deleted = sketch.add(When::At(at), 0, deletion);
+        sketch.after(deleted, 1, 60, Fault::Kill { node });
+    })
+}
+
 /// The volume is rolled back to what it was before the node's last start, of which both others have heard. That is how an older state
 /// is told from the member where the files can't tell: one of the last start itself passes for it.
 pub(super) fn is_rolled_back(seed: u64) -> Plan {

@@ -92,6 +92,8 @@ pub enum Rot {
     BadSectors,
     /// A sector holds zeroes.
     ZeroedSector,
+    /// The file with the greatest name is deleted.
+    LastFileDeleted,
 }
 
 /// How a disk gets an older state back.
@@ -143,7 +145,10 @@ impl Platter {
             (among.holds(name) && end > 0).then(|| (name.clone(), *id, end))
         };
         let files: Vec<_> = self.durable_names.iter().filter_map(sound).collect();
-        let at = draws.below(files.len() as u64) as usize;
+        let at = match rot {
+            Rot::LastFileDeleted => files.len().saturating_sub(1),
+            _ => draws.below(files.len() as u64) as usize,
+        };
         let (name, id, end) = files.into_iter().nth(at)?;
         let inode = self.inodes.get_mut(&id)?;
         let places = std::iter::repeat_with(|| draws.below(end as u64) as usize);
@@ -166,6 +171,11 @@ impl Platter {
             Rot::ZeroedSector => {
                 let struck = inode.strike(&[0; SECTOR_BYTES], sector * SECTOR_BYTES);
                 format!("{struck} bytes of {name} at {} are zero", sector * SECTOR_BYTES)
+            }
+            Rot::LastFileDeleted => {
+                self.names.remove(&name);
+                self.durable_names.remove(&name);
+                format!("{name} is deleted")
             }
         })
     }
