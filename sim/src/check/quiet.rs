@@ -15,6 +15,8 @@ const TERMS_HEALED_MAX: u64 = 10;
 const FORMED: Duration = Duration::from_secs(2);
 /// What requests wait in a run in which nothing may be left open: longer than anything takes.
 const PATIENT_MS: u64 = 5000;
+/// Part of the error for a command whose entry a snapshot install has skipped.
+const REPLY_LOST: &str = "its reply was lost when this node caught up by a snapshot";
 
 /// A leader that was heard of for the first time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,11 +56,19 @@ pub fn check(
         found.push(text);
     }
     if calm && plan.head.request_timeout_ms >= PATIENT_MS {
-        found.extend(operations.iter().find(|operation| is_disturbed(operation)).map(
-            |operation| {
-                format!("nothing broke, and yet there is no answer: {}", operation.readable())
-            },
-        ));
+        // An install loses replies by design. Whether the install itself was justified is checked below.
+        let is_skipped = |operation: &Operation| {
+            installs > 0
+                && matches!(&operation.outcome, Outcome::Unknown(text) if text.contains(REPLY_LOST))
+        };
+        found.extend(
+            operations
+                .iter()
+                .find(|operation| is_disturbed(operation) && !is_skipped(operation))
+                .map(|operation| {
+                    format!("nothing broke, and yet there is no answer: {}", operation.readable())
+                }),
+        );
     }
     let keeps_contact = |fault: &Fault| {
         matches!(fault, Fault::SlowDisk { .. } | Fault::Streams { trouble: Trouble::Reset(_), .. })
@@ -176,6 +186,20 @@ mod tests {
         ] {
             let found = check(&plan(), &leads(&[700]), 0, std::slice::from_ref(&operation), 0);
             assert_eq!(!found.is_empty(), disturbed, "{operation:?}");
+        }
+        // A lost reply is accepted only after an install that a short log justifies.
+        let lost = || Outcome::Unknown(format!("UNKNOWN {REPLY_LOST}"));
+        for (outcome, installs, log_bytes, fails) in [
+            (lost(), 1, 8192, false),
+            (lost(), 0, 8192, true),
+            (lost(), 1, ROOMY_LOG_BYTES, true),
+            (open(), 1, 8192, true),
+        ] {
+            let mut plan = plan();
+            plan.head.snapshot_log_bytes = log_bytes;
+            let found =
+                check(&plan, &leads(&[700]), 0, &[operation(3000, outcome, true)], installs);
+            assert_eq!(!found.is_empty(), fails, "{installs} {log_bytes}: {found:?}");
         }
     }
 }
