@@ -349,6 +349,11 @@ impl<'a> View<'a> {
         self.keyspace.db(self.db).key_count()
     }
 
+    /// The estimated memory of all keys in this database, in bytes.
+    pub(crate) fn database_bytes(&self) -> u64 {
+        self.keyspace.db(self.db).used_bytes()
+    }
+
     /// Calls `visit` for every live key, slot by slot, in the state's own order.
     pub fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8], TypeName)) {
         let database = self.keyspace.db(self.db);
@@ -732,7 +737,12 @@ impl<'a> Txn<'a> {
     pub(crate) fn run_blocking(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<Blocking> {
         self.keyspace.tell_reads(spec, argv);
         match spec.handler {
-            Handler::Block { run, .. } => self.charged(spec, argv, |txn| txn.block(run, argv)),
+            Handler::Block { run, .. } => {
+                if self.settings().events().is_on() {
+                    self.keyspace.check_notification_work(spec, argv)?;
+                }
+                self.charged(spec, argv, |txn| txn.block(run, argv))
+            }
             _ => self.run(spec, argv).map(Blocking::Done),
         }
     }
@@ -755,6 +765,9 @@ impl<'a> Txn<'a> {
     /// Runs one command with this access.
     fn run(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<Reply<'static>> {
         let handler = spec.reader(argv).map_or(spec.handler, Handler::Read);
+        if self.settings().events().is_on() {
+            self.keyspace.check_notification_work(spec, argv)?;
+        }
         let mark = self.keyspace.mark();
         if self.settings().hears_misses() {
             self.keyspace.notify_missed(self.db, spec, argv, self.now.0);

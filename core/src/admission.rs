@@ -27,6 +27,9 @@ const EVICTED_BYTES_MIN: u64 = 8 << 20;
 
 const PANICKED: ReplyError =
     ReplyError::fixed("ERR internal error: the command was stopped and nothing of it was applied");
+const TOO_SLOW: ReplyError = ReplyError::fixed(
+    "ERR the transaction has used up its budget of instructions (script-instructions-max); it was not applied. Split it into smaller ones",
+);
 /// The reply to a request whose parts were discarded as they arrived.
 pub(crate) const REQUEST_TOO_LARGE: ReplyError = ReplyError::fixed(
     "OOM the request is too large for the available memory; it was not applied. Send smaller values or batches, delete keys, or give \
@@ -61,9 +64,14 @@ impl LocalLimits {
     }
 }
 
-/// A write that panicked. Its request is rolled back.
+/// Why a request is rolled back, other than for memory.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Panicked;
+pub(crate) enum Aborted {
+    /// A command panicked.
+    Panicked,
+    /// A transaction has used up its budget of instructions.
+    TooSlow,
+}
 
 /// One run of a request.
 struct Attempt {
@@ -100,7 +108,7 @@ impl StateMachine {
         &mut self,
         body: Option<&Body<'_>>,
         sink: &mut dyn Sink,
-        mut request: impl FnMut(&mut Self, &mut dyn Sink) -> Result<T, Panicked>,
+        mut request: impl FnMut(&mut Self, &mut dyn Sink) -> Result<T, Aborted>,
     ) -> Result<T> {
         let mut evicted = 0;
         loop {
@@ -174,7 +182,7 @@ impl StateMachine {
     fn retry(
         &mut self,
         attempt: &Attempt,
-        panicked: Option<Panicked>,
+        aborted: Option<Aborted>,
         body: Option<&Body<'_>>,
         evicted: &mut u64,
         sink: &mut dyn Sink,
@@ -192,11 +200,14 @@ impl StateMachine {
                 return Ok(());
             }
             Some(needed) => (needed - total_max, total_max - stored),
-            None if panicked.is_some() => {
-                self.statistics.contained_panics += 1;
-                return Err(PANICKED);
-            }
-            None => (grown - stored_max, stored_max - stored),
+            None => match aborted {
+                Some(Aborted::Panicked) => {
+                    self.statistics.contained_panics += 1;
+                    return Err(PANICKED);
+                }
+                Some(Aborted::TooSlow) => return Err(TOO_SLOW),
+                None => (grown - stored_max, stored_max - stored),
+            },
         };
         let wanted = shortfall.max(EVICTED_BYTES_MIN).max(*evicted);
         let freed =

@@ -5,6 +5,7 @@
 //! Others end a waiter too: its deadline by log time, CLIENT UNBLOCK, its connection's end, and its gateway's.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::access::{TypeName, View};
@@ -116,10 +117,30 @@ impl StateMachine {
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
     ) {
-        while let Some((db, key)) = self.keyspace.next_ready() {
+        if let Some(first) = self.keyspace.next_ready() {
+            self.serve_ready_keys(first, rng, surroundings, sink);
+        }
+    }
+
+    fn serve_ready_keys(
+        &mut self,
+        first: (usize, Box<[u8]>),
+        rng: &mut Rng,
+        surroundings: &mut dyn Surroundings,
+        sink: &mut dyn Sink,
+    ) {
+        // A retry examines all keys of a waiter. It is not repeated for each of them unless another waiter was served in between.
+        let mut retried = BTreeSet::new();
+        let mut first = Some(first);
+        while let Some((db, key)) = first.take().or_else(|| self.keyspace.next_ready()) {
             let mut from = 0;
             while let Some((number, kind)) = self.next_to_serve(db, &key, from) {
-                self.serve(number, kind, rng, surroundings, sink);
+                if self.awaits_type(number, kind)
+                    && retried.insert(number)
+                    && self.serve(number, rng, surroundings, sink)
+                {
+                    retried.clear();
+                }
                 let is_last = kind == Some(TypeName::Stream) && is_planted(Canary::OneReaderWoken);
                 from = if is_last { u64::MAX } else { number + 1 };
             }
@@ -184,22 +205,26 @@ impl StateMachine {
         View::new(&self.keyspace, db, now, now, seed).facts(key).map(|facts| facts.type_name)
     }
 
-    /// Runs a waiter again, if it waits for a key of this type, or for one that is there.
+    /// Whether a waiter waits for a key of type `kind`, or must be retried whenever one of its keys changes or disappears.
+    fn awaits_type(&self, number: u64, kind: Option<TypeName>) -> bool {
+        let spec = self.keyspace.waiters.get(number).and_then(|waiter| lookup(waiter.name()));
+        let Some(Handler::Block { kind: wanted, awaits, .. }) = spec.map(|spec| spec.handler)
+        else {
+            return false;
+        };
+        Some(wanted) == kind || awaits == Awaits::AllWhileThere
+    }
+
+    /// Retries the command of a waiter. Returns whether the command has ended.
     fn serve(
         &mut self,
         number: u64,
-        kind: Option<TypeName>,
         rng: &mut Rng,
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
-    ) {
-        let Some(waiter) = self.keyspace.waiters.get(number) else { return };
-        let argv: Vec<&[u8]> = waiter.argv.iter().map(|word| &**word).collect();
-        let Ok(spec) = resolve(&argv) else { return };
-        let Handler::Block { kind: wanted, awaits, .. } = spec.handler else { return };
-        if Some(wanted) != kind && awaits != Awaits::AllWhileThere {
-            return;
-        }
+    ) -> bool {
+        let Some(waiter) = self.keyspace.waiters.get(number) else { return false };
+        let Some(spec) = lookup(waiter.name()) else { return false };
         let (source, db, words) = (waiter.source, waiter.db, waiter.argv.clone());
         let argv: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
         let user = waiter.user.clone();
@@ -219,7 +244,8 @@ impl StateMachine {
         let reply = match outcome {
             Ok(Blocking::Done(reply)) => reply,
             Ok(Blocking::Wait(wait)) => {
-                return self.keyspace.waiters.look_again(number, moment(wait.again));
+                self.keyspace.waiters.look_again(number, moment(wait.again));
+                return false;
             }
             Err(error) => Reply::Error(error),
         };
@@ -238,6 +264,7 @@ impl StateMachine {
             while self.keyspace.next_ready().is_some() {}
         }
         answer((source, spec.name.as_bytes()), Outcome::Reply(reply), sink);
+        true
     }
 
     /// Those whose deadline has come are answered that nothing came.

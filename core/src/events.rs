@@ -7,9 +7,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::commands::{CommandSpec, keys_of};
+use crate::error::Result;
+use crate::glob;
 use crate::keyspace::Keyspace;
 use crate::number::int_bytes;
 use crate::pubsub::Kind;
+use crate::work::{self, FREE_PASSES, VISIT};
+
+/// The length of `__keyspace@15__:`, which precedes the key in the channel of a notification.
+const CHANNEL_PREFIX_BYTES: usize = 16;
 
 /// A class of events; its number is the place of its letter in `LETTERS`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Debug)]
@@ -144,10 +150,43 @@ impl Keyspace {
 
     /// A message went to so many, and all patterns were looked at for that.
     pub(crate) fn note_published(&self, channel: &[u8], receivers: usize) {
-        let patterns = self.pubsub.subscribed(Kind::Pattern);
+        self.work.touch(self.matching_work(channel.len(), 0));
+        self.work.visit(receivers);
+    }
+
+    /// The work of matching a channel of `channel_bytes` against all pattern subscriptions except the first `skipped`.
+    fn matching_work(&self, channel_bytes: usize, skipped: usize) -> usize {
+        let patterns = self.pubsub.subscribed(Kind::Pattern).skip(skipped);
+        patterns.map(|(pattern, _)| VISIT + glob::work(pattern, channel_bytes)).sum()
+    }
+
+    /// Checks that `messages` channels of `channel_bytes` can be matched against all pattern subscriptions within the limit on work.
+    pub(crate) fn check_matching_work(&self, messages: usize, channel_bytes: usize) -> Result<()> {
+        let cause = "its messages must be matched against many pattern subscriptions";
+        work::check_excess(messages, self.matching_work(channel_bytes, FREE_PASSES), cause)
+    }
+
+    /// Checks, before a command runs, that the notifications for its keys stay within the limit on work.
+    #[cold]
+    pub(crate) fn check_notification_work(&self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<()> {
+        let notifies = spec.is_write() || self.settings().hears_misses();
+        if !notifies || self.pubsub.count(Kind::Pattern) <= FREE_PASSES {
+            return Ok(());
+        }
+        let positions = keys_of(spec, argv).unwrap_or_default();
+        let keys = positions.iter().filter_map(|position| argv.get(*position));
+        let Some(average) = keys.map(|key| key.len()).sum::<usize>().checked_div(positions.len())
+        else {
+            return Ok(());
+        };
+        self.check_matching_work(2 * positions.len(), CHANNEL_PREFIX_BYTES + average)
+    }
+
+    /// How many keys one entry can send notifications for within the limit on work.
+    pub(crate) fn notifiable_keys(&self) -> usize {
         let patterns =
-            patterns.inspect(|(pattern, _)| self.work.compare(pattern.len(), channel.len()));
-        self.work.visit(receivers + patterns.count());
+            if self.settings().events().is_on() { self.pubsub.count(Kind::Pattern) } else { 0 };
+        (work::EXCESS_MAX / (1 + patterns * work::SEARCH) as u64) as usize
     }
 
     #[cold]

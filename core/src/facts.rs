@@ -207,6 +207,12 @@ impl StateMachine {
         self.statistics
     }
 
+    /// A running estimate of the work that commands have done on this replica, in script instructions. The difference between two
+    /// values is the work in between. It is not part of the replicated state.
+    pub fn work_instructions(&self) -> u64 {
+        self.keyspace.work.total_instructions()
+    }
+
     /// What the state holds beside keys and values.
     pub fn holdings(&self) -> Holdings {
         let keys = self.keyspace.databases.iter().map(Database::key_count).sum::<usize>();

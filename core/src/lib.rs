@@ -57,6 +57,7 @@ mod rng;
 mod scripts;
 mod slot;
 mod slots;
+mod transaction_budget;
 mod undo;
 mod waiters;
 mod work;

@@ -12,7 +12,7 @@ use crate::admission::{LocalLimits, READ_TOO_LARGE};
 use crate::canary::{Canary, is_planted};
 use crate::commands::args::Args;
 use crate::commands::{CommandSpec, ReadHandler, resolve};
-use crate::entry::{self, By, EntryError, Op, Parcel, Part, Watched};
+use crate::entry::{self, By, EntryError, Op, Parcel, Part, Request, Watched};
 use crate::error::{ReplyError, Result};
 use crate::gateway::Gateway;
 pub use crate::keyspace::PREFETCHED_KEYS_MAX;
@@ -29,6 +29,7 @@ use crate::snapshot::{Encoding, Restoring};
 use crate::stamp::{Stamp, UnixMillis};
 use crate::telling::Ran;
 use crate::touched::Touched;
+
 use crate::waiters::Source;
 
 /// Due keys deleted per entry at the most; those left are logically absent and go with the next entries.
@@ -269,9 +270,10 @@ impl StateMachine {
         let time = stamp.time.max(self.stamp.time).min(UnixMillis(NEVER - 1));
         self.stamp = Stamp { time, seed: stamp.seed };
         self.keyspace.accesses.tell_time(time.0);
-        let expired = self.keyspace.expire_due(self.stamp.time.0, EXPIRED_PER_ENTRY_MAX);
+        let expired_max = self.keyspace.notifiable_keys().clamp(1, EXPIRED_PER_ENTRY_MAX);
+        let expired = self.keyspace.expire_due(self.stamp.time.0, expired_max);
         self.statistics.expired_keys += expired as u64;
-        let left = EXPIRED_PER_ENTRY_MAX - expired;
+        let left = expired_max - expired;
         let ended = self.keyspace.end_due_fields(self.stamp.time.0, left);
         self.statistics.expired_fields += ended as u64;
         self.tell_touched(None, sink);

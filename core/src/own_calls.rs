@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use crate::acl::{Asked, Attempt};
-use crate::admission::Panicked;
+use crate::admission::Aborted;
 use crate::blocking::Blocking;
 use crate::canary::{Canary, is_planted};
 use crate::commands::config::{self, ANNOUNCED, ROOM};
@@ -61,7 +61,7 @@ impl StateMachine {
         argv: &[&[u8]],
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
-    ) -> Result<Option<Reply<'static>>, Panicked> {
+    ) -> Result<Option<Reply<'static>>, Aborted> {
         if let [b"CLIENT", b"UNBLOCK", client, how] = argv {
             let client = parse_int(client).and_then(|client| u64::try_from(client).ok());
             let how = if *how == b"ERROR" { Unblock::Error } else { Unblock::Timeout };

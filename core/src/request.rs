@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::access::{DATABASES, Txn};
 use crate::acl::{Context, Origin};
-use crate::admission::Panicked;
+use crate::admission::Aborted;
 use crate::blocking::{Blocking, nothing_came};
 use crate::budget::REPLY_BYTES;
 use crate::canary::{Canary, is_planted};
@@ -17,6 +17,7 @@ use crate::pubsub::Subscriber;
 use crate::reply::Reply;
 use crate::rng::Rng;
 use crate::script::{ScriptEngine, Surroundings};
+use crate::transaction_budget::TransactionBudget;
 use crate::waiters::Waiter;
 
 impl StateMachine {
@@ -83,7 +84,7 @@ impl StateMachine {
         argv: &mut Vec<&'e [u8]>,
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
-    ) -> Result<Option<Reply<'static>>, Panicked> {
+    ) -> Result<Option<Reply<'static>>, Aborted> {
         match self.call(call, origin, argv, &mut 0, surroundings, sink)? {
             Blocking::Done(reply) => Ok(Some(reply)),
             Blocking::Wait(wait) => {
@@ -103,7 +104,7 @@ impl StateMachine {
         argv: &mut Vec<&'e [u8]>,
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
-    ) -> Result<Reply<'static>, Panicked> {
+    ) -> Result<Reply<'static>, Aborted> {
         let holds = transaction.watches().all(|watch| {
             self.holds(usize::from(watch.db), watch.key, watch.present, watch.revision)
         });
@@ -113,15 +114,21 @@ impl StateMachine {
         }
         let mut rng = Rng::seeded(origin.seed);
         let (mut replies, mut read_bytes) = (Vec::new(), 0);
+        let mut work = TransactionBudget::new(*transaction, self.keyspace.settings());
         for call in transaction.calls() {
             if !self.keyspace.budget.admits(REPLY_BYTES) {
                 break;
+            }
+            if let Some(refusal) = work.admit(&self.keyspace, &call)? {
+                replies.extend(origin.wanted.then_some(Reply::Error(refusal)));
+                continue;
             }
             let origin = Origin { seed: rng.next(), context: Context::Multi, ..origin };
             let reply = match self.call(&call, origin, argv, &mut read_bytes, surroundings, sink)? {
                 Blocking::Done(reply) => reply,
                 Blocking::Wait(_) => nothing_came(argv),
             };
+            work.charge(&self.keyspace, argv, &reply);
             if origin.wanted {
                 replies.push(reply);
             }
@@ -158,7 +165,7 @@ impl StateMachine {
         read_bytes: &mut u64,
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
-    ) -> Result<Blocking, Panicked> {
+    ) -> Result<Blocking, Aborted> {
         let refused = |error| Ok(Blocking::Done(Reply::Error(error)));
         // Only a request that arrived in parts can have very many arguments.
         if self.keyspace.room.partial_bytes > 0 {
@@ -230,7 +237,7 @@ impl StateMachine {
     ) -> Result<Blocking> {
         let mark = self.keyspace.mark();
         self.within_read_budget(earlier_bytes, |machine| {
-            machine.execute(run, argv, surroundings, sink).unwrap_or_else(|Panicked| {
+            machine.execute(run, argv, surroundings, sink).unwrap_or_else(|_| {
                 machine.keyspace.roll_back(mark);
                 machine.statistics.contained_panics += 1;
                 let text = "ERR internal error: the command was stopped; it had nothing to apply";
@@ -246,7 +253,7 @@ impl StateMachine {
         argv: &[&[u8]],
         surroundings: &mut dyn Surroundings,
         sink: &dyn Sink,
-    ) -> Result<Result<Blocking>, Panicked> {
+    ) -> Result<Result<Blocking>, Aborted> {
         let Run { by, spec, db, seed, source } = run;
         let caller = Subscriber { node: source.node, client: source.client };
         let (mut outcome, now) = (None, self.stamp.time);
@@ -258,7 +265,7 @@ impl StateMachine {
             outcome = Some(txn.run_blocking(spec, argv));
         });
         if !ended {
-            return Err(Panicked);
+            return Err(Aborted::Panicked);
         }
         self.keyspace.end_command();
         if self.keyspace.pubsub.has_published() {

@@ -15,6 +15,8 @@ pub const INSTRUCTIONS_PER_SECOND: u64 = 200_000_000;
 /// Bytes that a command reads or writes for the price of an instruction.
 pub const BYTES_PER_INSTRUCTION: u64 = 16;
 
+/// An engine may run a script of up to this many instructions in a faster way that does not count them, on some replicas only.
+pub const SHORT_SCRIPT_INSTRUCTIONS_MAX: u64 = 400_000;
 /// What it may take to compile a text.
 const COMPILING_INSTRUCTIONS_MAX: u64 = INSTRUCTIONS_PER_SECOND;
 /// What it takes to compile a word, with what stands behind it.
@@ -22,11 +24,11 @@ const INSTRUCTIONS_PER_WORD: u64 = 20;
 /// Words that make Lua's compiler go through all jumps of their expression or loop once more.
 const JUMPS: [&[u8]; 4] = [b"and", b"or", b"elseif", b"break"];
 
-/// Nothing counts what the compiler does, so it is not begun where that may be too much.
+/// Nothing counts what the compiler does, so it is not begun where that may be too much. Returns the estimate, in instructions.
 ///
 /// # Errors
 /// The text is too long, or has too many branches.
-pub(crate) fn check_compiling(code: &[u8]) -> Result<(), ReplyError> {
+pub(crate) fn check_compiling(code: &[u8]) -> Result<u64, ReplyError> {
     let (mut words, mut jumps) = (0, 0);
     for word in code.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_') {
         words += 1;
@@ -34,7 +36,7 @@ pub(crate) fn check_compiling(code: &[u8]) -> Result<(), ReplyError> {
     }
     let instructions = words * INSTRUCTIONS_PER_WORD + jumps * jumps / 2;
     if instructions <= COMPILING_INSTRUCTIONS_MAX {
-        return Ok(());
+        return Ok(instructions);
     }
     Err(ReplyError::fixed(
         "ERR the script is too long to be compiled, or has too many branches; nothing was run. Divide it into several",
@@ -147,6 +149,11 @@ pub trait ScriptEngine {
         host: &mut dyn ScriptHost,
     ) -> Result<Reply<'static>, ScriptFailure>;
 
+    /// The instructions that the last `run` or `call` used, including the commands that it called, or 0 if they were not counted. For a
+    /// script that stayed within its budgets, a result above [`SHORT_SCRIPT_INSTRUCTIONS_MAX`] must be the same on every replica.
+    fn last_run_instructions(&self) -> u64 {
+        0
+    }
     /// Forgets compiled scripts (`SCRIPT FLUSH`).
     fn forget(&mut self);
 }
@@ -286,7 +293,7 @@ mod tests {
     #[test]
     fn what_compiles_too_long_is_refused() {
         let usual = b"if KEYS[1] == 'a' or KEYS[2] then redis.call('GET', KEYS[1]) end\n";
-        assert_eq!(check_compiling(&usual.repeat(5000)), Ok(()));
+        assert!(check_compiling(&usual.repeat(5000)).is_ok());
         assert!(check_compiling(&b"a or ".repeat(30_000)).is_err());
         assert!(check_compiling(&b"f() ".repeat(5_000_000)).is_err());
     }

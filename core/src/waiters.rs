@@ -276,8 +276,8 @@ impl Waiters {
 
     /// The keys of a database that somebody waits for.
     pub(crate) fn keys_of_db(&self, db: usize) -> Vec<Box<[u8]>> {
-        let places = self.by_key.keys().filter(|(own, _)| *own == db);
-        places.map(|(_, key)| key.clone()).collect()
+        let places = self.by_key.range((db, Box::default())..(db + 1, Box::default()));
+        places.map(|((_, key), _)| key.clone()).collect()
     }
 
     /// The keys that somebody of this node waits for, in order of arrival.

@@ -436,7 +436,7 @@ impl<C: Clock> Shell<C> {
                 return answer(client, facts, &Reply::Error(refusal::EXEC_WITHOUT_MULTI));
             };
             let refused = session.watch_refused;
-            let watched = std::mem::take(&mut session.watched);
+            let watched = session.watched.take();
             session.unwatch();
             (multi, watched, refused)
         };

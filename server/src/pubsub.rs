@@ -76,6 +76,11 @@ impl Events {
             "UNSUBSCRIBE" | "PUNSUBSCRIBE" => false,
             _ => return None,
         };
+        if name == "PSUBSCRIBE"
+            && let Err(error) = argv.iter().skip(1).try_for_each(|pattern| glob::check(pattern))
+        {
+            return Some(Reply::Error(error));
+        }
         let own = if of_patterns { &self.patterns } else { &self.channels };
         let mut names: Vec<Option<Vec<u8>>> =
             argv.iter().skip(1).map(|name| Some(name.to_vec())).collect();

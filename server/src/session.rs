@@ -1,5 +1,6 @@
 //! What a connection is: selected database, protocol, name, authentication, and an open MULTI with its watched keys.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -181,7 +182,7 @@ pub struct Session {
     /// An open transaction.
     pub multi: Option<Multi>,
     /// Preconditions of the next EXEC.
-    pub watched: Vec<Watched>,
+    pub watched: WatchedKeys,
     /// A command of it waits for a key.
     pub blocked: bool,
     /// A WATCH could not be carried out: the next EXEC refuses.
@@ -196,6 +197,40 @@ pub struct Session {
     pub tracking: Option<Box<Mode>>,
     /// REPLCONF rdb-only: it wants a dump of the state, and does not take this node for one that it could follow.
     pub takes_dump: bool,
+}
+
+/// The keys that a connection watches.
+#[derive(Debug, Default)]
+pub struct WatchedKeys {
+    /// By database and key: whether the key existed, and the revision at which it was watched.
+    keys: BTreeMap<(u8, Vec<u8>), (bool, u64)>,
+    bytes: usize,
+}
+
+impl WatchedKeys {
+    /// Adds a key unless it is watched already.
+    fn insert(&mut self, Watched { db, present, revision, key }: Watched) {
+        let bytes = key.len() + WORD_OVERHEAD_BYTES;
+        self.keys.entry((db, key)).or_insert_with(|| {
+            self.bytes += bytes;
+            (present, revision)
+        });
+    }
+
+    fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// Removes all keys and returns them as the preconditions of an EXEC.
+    pub fn take(&mut self) -> Vec<Watched> {
+        let keys = std::mem::take(self).keys.into_iter();
+        keys.map(|((db, key), (present, revision))| Watched { db, present, revision, key })
+            .collect()
+    }
 }
 
 /// An open transaction.
@@ -239,7 +274,7 @@ impl Session {
             last_command: "NULL",
             events: Events::default(),
             multi: None,
-            watched: Vec::new(),
+            watched: WatchedKeys::default(),
             blocked: false,
             watch_refused: false,
             monitors: false,
@@ -282,22 +317,17 @@ impl Session {
 
     /// WATCH: a key that is watched already keeps its first precondition.
     pub fn watch(&mut self, tokens: Vec<Watched>) {
-        for token in tokens {
-            let known = |other: &Watched| (other.db, &other.key) == (token.db, &token.key);
-            if !self.watched.iter().any(known) {
-                self.watched.push(token);
-            }
-        }
+        tokens.into_iter().for_each(|token| self.watched.insert(token));
     }
 
     /// What EXEC will carry of them.
     pub fn watched_bytes(&self) -> usize {
-        self.watched.iter().map(|watch| watch.key.len() + WORD_OVERHEAD_BYTES).sum()
+        self.watched.bytes
     }
 
     /// UNWATCH.
     pub fn unwatch(&mut self) {
-        self.watched.clear();
+        self.watched = WatchedKeys::default();
         self.watch_refused = false;
     }
 
@@ -435,7 +465,9 @@ mod tests {
         let token = |db, revision| Watched { db, present: true, revision, key: b"k".to_vec() };
         session.watch(vec![token(0, 1), token(1, 2)]);
         session.watch(vec![token(0, 3), token(1, 4)]);
-        assert_eq!(session.watched, [token(0, 1), token(1, 2)]);
+        assert_eq!(session.watched_bytes(), 2 * (token(0, 1).key.len() + WORD_OVERHEAD_BYTES));
+        assert_eq!(session.watched.take(), [token(0, 1), token(1, 2)]);
+        session.watch(vec![token(0, 5)]);
         session.watch_refused = true;
         session.unwatch();
         assert!(session.watched.is_empty() && !session.watch_refused);

@@ -30,7 +30,8 @@ use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value};
 use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
 use steadfast_core::script::{
-    Callee, INSTRUCTIONS_PER_SECOND, Loaded, ScriptBudget, ScriptEngine, ScriptFailure, ScriptHost,
+    Callee, INSTRUCTIONS_PER_SECOND, Loaded, SHORT_SCRIPT_INSTRUCTIONS_MAX, ScriptBudget,
+    ScriptEngine, ScriptFailure, ScriptHost,
 };
 
 use crate::meter::{FUNCTION_INSTRUCTIONS, Meter, Use, is_out_of_memory, out_of_memory};
@@ -197,6 +198,11 @@ impl ScriptEngine for Engine {
             return outcome;
         }
         self.run_alone(&script, budget, host)
+    }
+
+    fn last_run_instructions(&self) -> u64 {
+        const _: () = assert!(4 * shared::BUDGET.instructions_max <= SHORT_SCRIPT_INSTRUCTIONS_MAX); // see `shared::leaves_room`
+        self.instructions_used.unwrap_or(0)
     }
 
     fn forget(&mut self) {

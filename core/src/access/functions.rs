@@ -67,7 +67,7 @@ impl Txn<'_> {
             }
             self.keyspace.budget.reserve(2 * text.as_ref().len())?;
             let head = Head::parse(text.as_ref())?;
-            check_compiling(head.code)?;
+            self.keyspace.work.run(check_compiling(head.code)?);
             if loaded.contains_key(&head.name) {
                 return Err(already_exists("Library '", &head.name, "'"));
             }
@@ -75,6 +75,9 @@ impl Txn<'_> {
             let engine = self.engine.take().ok_or(Self::NESTED)?;
             let outcome = engine.load(head.code, budget, self);
             self.engine = Some(engine);
+            // An error does not report how many instructions ran.
+            let used = outcome.as_ref().map_or(left, |loaded| loaded.instructions);
+            self.keyspace.work.run(used + INTERPRETER_INSTRUCTIONS);
             let outcome = outcome?;
             left = left.saturating_sub(outcome.instructions + INTERPRETER_INSTRUCTIONS);
             if outcome.functions.is_empty() {

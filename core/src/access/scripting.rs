@@ -15,8 +15,8 @@ use crate::error::{ReplyError, Result};
 use crate::keyspace::Start;
 use crate::reply::Reply;
 use crate::script::{
-    Called, Script, ScriptBudget, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost,
-    check_compiling,
+    Called, SHORT_SCRIPT_INSTRUCTIONS_MAX, Script, ScriptBudget, ScriptEngine, ScriptFailure,
+    ScriptFlags, ScriptHost, check_compiling,
 };
 use crate::scripts::{self, ScriptSha};
 
@@ -39,6 +39,8 @@ pub(super) struct ScriptRun {
     is_full: bool,
     /// The reservations of the request at the start of the script.
     enclosing: Enclosing,
+    /// The mark of the work count at its start.
+    work: u64,
 }
 
 impl Txn<'_> {
@@ -64,7 +66,7 @@ impl Txn<'_> {
         }
         if let Some(engine) = self.engine.as_deref_mut() {
             let code = Script::parse(body)?.code;
-            check_compiling(code)?;
+            self.keyspace.work.run(check_compiling(code)?);
             engine.check(code)?;
         }
         // EVAL must work on a full node, because the script may free memory.
@@ -126,6 +128,7 @@ impl Txn<'_> {
         self.keyspace.budget.leave(enclosing, self.keyspace.held_bytes())?;
         let engine = self.engine.take().ok_or(Self::NESTED)?;
         let request = self.keyspace.begin_script();
+        self.keyspace.work.touch(script.code.len());
         self.script = ScriptRun {
             start: self.keyspace.start(),
             db: self.db,
@@ -134,11 +137,14 @@ impl Txn<'_> {
             held_bytes: self.keyspace.held_bytes(),
             is_full,
             enclosing,
+            work: self.keyspace.work.mark(),
         };
         let outcome = work(engine, self.script_budget(), self);
+        let instructions = engine.last_run_instructions();
         self.engine = Some(engine);
         self.db = self.script.db;
-        let outcome = match outcome {
+        let is_stopped = matches!(outcome, Err(ScriptFailure::BudgetExceeded(_)));
+        let reply = match outcome {
             Ok(reply) => Ok(reply),
             Err(ScriptFailure::Error(error)) => Err(error),
             Err(ScriptFailure::BudgetExceeded(error)) => {
@@ -149,7 +155,23 @@ impl Txn<'_> {
             }
         };
         self.keyspace.end_script(request);
-        outcome
+        self.count_script(instructions, is_stopped);
+        reply
+    }
+
+    /// Counts the `instructions` of the script that has just ended. The commands that it called are included, and are counted already.
+    fn count_script(&self, instructions: u64, is_stopped: bool) {
+        let work = &self.keyspace.work;
+        let interpreted = instructions.saturating_sub(work.instructions_since(self.script.work));
+        if is_stopped {
+            // Replicas may run out of memory at different instructions, so all of them count the whole budget.
+            work.make_local(self.script.work);
+            work.run(self.script_budget().instructions_max);
+        } else if instructions > SHORT_SCRIPT_INSTRUCTIONS_MAX {
+            work.run(interpreted);
+        } else {
+            work.run_locally(interpreted);
+        }
     }
 
     /// What a script may use up.
@@ -165,7 +187,6 @@ impl ScriptHost for Txn<'_> {
     fn call(&mut self, argv: &[&[u8]]) -> Result<Called> {
         self.script.calls += 1;
         self.keyspace.telling.call(self.db, argv);
-        self.keyspace.work.take();
         let renamed = self.by.map_or_else(Renamed::default, |by| by.renamed);
         let name = argv.first().copied().unwrap_or_default();
         let Some(real) = renamed.real(name) else {
@@ -200,6 +221,7 @@ impl ScriptHost for Txn<'_> {
         self.take_back();
         self.keyspace.rewind(self.script.start);
         self.keyspace.budget.rewind(self.script.enclosing, self.script.held_bytes);
+        self.keyspace.work.make_local(self.script.work);
     }
 
     fn seed(&self) -> u64 {
@@ -253,6 +275,7 @@ impl<'a> Txn<'a> {
             });
             return Ok(Called { reply, instructions: 0 });
         }
+        let work = self.keyspace.work.mark();
         let outcome = resolve_in_script(argv).and_then(|spec| {
             if self.script.no_writes && spec.is_write() {
                 return Err(ReplyError::fixed(
@@ -278,7 +301,7 @@ impl<'a> Txn<'a> {
             return Err(Self::WROTE_TOO_MUCH);
         }
         let reply = outcome.unwrap_or_else(Reply::Error);
-        Ok(Called { reply, instructions: self.keyspace.work.take() })
+        Ok(Called { reply, instructions: self.keyspace.work.instructions_since(work) })
     }
 
     const fn attempt(&self) -> Attempt<'a> {

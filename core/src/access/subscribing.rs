@@ -38,8 +38,11 @@ impl Txn<'_> {
     /// Sends a message, once the command has ended; answers how many receive it.
     ///
     /// # Errors
-    /// [`Self::PUBLISHED_TOO_MUCH`].
+    /// [`Self::PUBLISHED_TOO_MUCH`], or matching the channel against all pattern subscriptions would take too long.
     pub fn publish(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) -> Result<usize> {
+        if !is_shard {
+            self.keyspace.check_matching_work(1, channel.len())?;
+        }
         self.keyspace.budget.reserve(channel.len() + payload.len())?;
         let published = self.keyspace.pubsub.publish(is_shard, channel, payload);
         let (receivers, change) = published.ok_or(Self::PUBLISHED_TOO_MUCH)?;

@@ -36,6 +36,8 @@ pub enum Denied {
     SortBy,
     /// The same by GET.
     SortGet,
+    /// Matching the command's keys or channels against the user's patterns would exceed the limit on work.
+    TooMuchWork,
 }
 
 impl<'a> Asked<'a> {
@@ -84,6 +86,15 @@ impl<'a> Asked<'a> {
         Ok(())
     }
 
+    /// Estimates the work of matching one pattern against all keys and channels of the command.
+    pub(super) fn work_per_pattern(&self) -> usize {
+        let positions = self.keys.iter().map(|(position, _)| *position).chain(self.channels());
+        positions
+            .filter_map(|position| self.argv.get(position))
+            .map(|name| 32 + 4 * name.len())
+            .sum()
+    }
+
     /// Where the channels stand that it names; those of commands that end subscriptions do not matter.
     fn channels(&self) -> core::ops::Range<usize> {
         match self.name {
@@ -129,7 +140,9 @@ impl<'a> Asked<'a> {
     /// What a user is told.
     pub fn refusal(&self, user: &[u8], denied: Denied) -> ReplyError {
         match denied {
-            Denied::SortBy | Denied::SortGet => ReplyError::made(denied.why()),
+            Denied::SortBy | Denied::SortGet | Denied::TooMuchWork => {
+                ReplyError::made(denied.why())
+            }
             _ => ReplyError::made([&b"NOPERM "[..], &self.sentence(user, denied)].concat()),
         }
     }
@@ -137,7 +150,9 @@ impl<'a> Asked<'a> {
     /// The same where a script has called it.
     pub fn refusal_in_script(&self, user: &[u8], denied: Denied) -> ReplyError {
         match denied {
-            Denied::SortBy | Denied::SortGet => ReplyError::made(denied.why()),
+            Denied::SortBy | Denied::SortGet | Denied::TooMuchWork => {
+                ReplyError::made(denied.why())
+            }
             _ => {
                 let text = self.sentence(user, denied);
                 ReplyError::made([&b"ERR ACL failure in script: "[..], &text].concat())
@@ -148,7 +163,9 @@ impl<'a> Asked<'a> {
     /// The same where it was allowed when it was queued for an EXEC.
     pub fn refusal_in_exec(denied: Denied) -> ReplyError {
         match denied {
-            Denied::SortBy | Denied::SortGet => ReplyError::made(denied.why()),
+            Denied::SortBy | Denied::SortGet | Denied::TooMuchWork => {
+                ReplyError::made(denied.why())
+            }
             _ => ReplyError::made(format!(
                 "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer \
                  allowed for the following reason: {}",
@@ -175,7 +192,7 @@ impl<'a> Asked<'a> {
             Denied::Key(at) => (at, &b"' key"[..]),
             Denied::Channel(at) => (at, &b"' channel"[..]),
             Denied::Command => return self.sentence(user, denied),
-            Denied::SortBy | Denied::SortGet => return denied.why().into(),
+            Denied::SortBy | Denied::SortGet | Denied::TooMuchWork => return denied.why().into(),
         };
         let word = self.argv.get(at).copied().unwrap_or_default();
         [b"User ", user, b" has no permissions to access the '", word, kind].concat()
@@ -203,11 +220,15 @@ impl Denied {
             }
             Self::SortBy => "ERR BY option of SORT denied due to insufficient ACL permissions.",
             Self::SortGet => "ERR GET option of SORT denied due to insufficient ACL permissions.",
+            Self::TooMuchWork => {
+                "ERR the command would take too long because its arguments must be matched against many ACL patterns; it was not applied. \
+                 Split it into smaller commands"
+            }
         }
     }
 
     /// Whether the ACL log has it: SORT refuses by itself.
     pub const fn is_logged(self) -> bool {
-        !matches!(self, Self::SortBy | Self::SortGet)
+        !matches!(self, Self::SortBy | Self::SortGet | Self::TooMuchWork)
     }
 }

@@ -13,6 +13,7 @@ use crate::machine::{Sink, StateMachine};
 use crate::pubsub::Subscriber;
 use crate::settings::Settings;
 use crate::waiters::Source;
+use crate::work::EXCESS_MAX;
 
 /// Denials that are kept of one request: a script may be denied a million times.
 const DENIALS_MAX: usize = 16;
@@ -111,7 +112,9 @@ impl Keyspace {
         asked: &Asked<'_>,
     ) -> core::result::Result<(), Denied> {
         let user = self.acl.users.get(by.map_or(DEFAULT, |by| by.user));
-        user.map_or(Err(Denied::Command), |user| user.check(asked))
+        let user = user.ok_or(Denied::Command)?;
+        self.work.touch(user.excess_work_to_check(asked).min(EXCESS_MAX as usize));
+        user.check(asked)
     }
 
     /// Whether a command of the core's table may run.

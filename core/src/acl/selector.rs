@@ -136,6 +136,7 @@ impl Selector {
         if uses == Uses::NONE || has_spaces(pattern) {
             return Err(RuleError::Syntax);
         }
+        glob::check(pattern).map_err(|_| RuleError::PatternTooComplex)?;
         match self.keys.iter_mut().find(|own| *own.pattern == *pattern) {
             Some(own) => own.uses = own.uses.and(uses),
             None => self.keys.push(KeyPattern { uses, pattern: pattern.into() }),
@@ -154,10 +155,21 @@ impl Selector {
         if has_spaces(pattern) {
             return Err(RuleError::Syntax);
         }
+        glob::check(pattern).map_err(|_| RuleError::PatternTooComplex)?;
         if !self.channels.iter().any(|own| **own == *pattern) {
             self.channels.push(pattern.into());
         }
         Ok(())
+    }
+
+    /// The number of key and channel patterns.
+    pub(super) const fn pattern_count(&self) -> usize {
+        self.keys.len() + self.channels.len()
+    }
+
+    /// The number of patterns and command rules.
+    pub(super) const fn rule_count(&self) -> usize {
+        self.pattern_count() + self.rules.len()
     }
 
     // ---- what it allows --------------------------------------------------------------------------------------

@@ -1,12 +1,17 @@
 //! A user: whether and how one can be it, and its selectors. It is changed by rules, one after the other, and shown as rules that make it
 //! again: ACL LIST, snapshots and the ACL file have that one form.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use sha2::{Digest, Sha256};
 
 use super::check::{Asked, Denied};
 use super::selector::Selector;
+use crate::work::{self, FREE_PASSES};
+
+/// Limit on the passwords, selectors, patterns and command rules of one user. Adding a rule or checking a key visits all of them.
+const RULES_MAX: usize = 4096;
 
 /// SHA-256 of a password. The password itself is nowhere in the state.
 pub type PasswordHash = [u8; 32];
@@ -28,6 +33,10 @@ pub enum RuleError {
     NoHash,
     /// `+config|get|x`.
     ArgumentOfSubcommand,
+    /// The pattern fails `glob::check`.
+    PatternTooComplex,
+    /// The user would have more rules than the limit.
+    TooManyRules,
 }
 
 impl RuleError {
@@ -51,6 +60,12 @@ impl RuleError {
                 "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
             }
             Self::ArgumentOfSubcommand => "Allowing first-arg of a subcommand is not supported",
+            Self::PatternTooComplex => {
+                "The pattern is too complex. Use fewer [classes], ? and repeated stars"
+            }
+            Self::TooManyRules => {
+                "A user may have at most 4096 rules. Use broader patterns or several users"
+            }
         }
     }
 }
@@ -121,12 +136,39 @@ impl User {
                 let words = rules.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
                 for word in words {
                     selector.set(word)?;
+                    if selector.rule_count() > RULES_MAX {
+                        return Err(RuleError::TooManyRules);
+                    }
                 }
                 self.selectors.push(selector);
             }
             _ => self.root.set(rule)?,
         }
-        Ok(())
+        if self.rule_count() > RULES_MAX { Err(RuleError::TooManyRules) } else { Ok(()) }
+    }
+
+    fn rule_count(&self) -> usize {
+        let rules: usize = self.all_selectors().map(Selector::rule_count).sum();
+        self.passwords.len() + self.selectors.len() + rules
+    }
+
+    /// Estimates the work of copying this user and applying `rules`, each of which is compared with the rules that precede it.
+    pub(crate) fn work_to_set(&self, rules: &[&[u8]]) -> usize {
+        let words = rules.iter().flat_map(|rule| rule.split(u8::is_ascii_whitespace));
+        let (count, bytes) =
+            words.fold((0, 0), |(count, bytes), word| (count + 1, bytes + word.len()));
+        let own_bytes: usize = self.rules().iter().map(|rule| work::SEARCH + 8 * rule.len()).sum();
+        own_bytes + (self.rule_count() + count).min(RULES_MAX) * (16 * count + bytes)
+    }
+
+    /// Estimates the work of [`Self::check`] beyond a few passes over the command's keys and channels.
+    pub(crate) fn excess_work_to_check(&self, asked: &Asked<'_>) -> usize {
+        let passes =
+            self.all_selectors().map(|selector| selector.pattern_count() + 1).sum::<usize>();
+        match passes.saturating_sub(FREE_PASSES) {
+            0 => 0,
+            passes => passes.saturating_mul(asked.work_per_pattern()),
+        }
     }
 
     /// Adds a password by its hash, beside which others go on to count.
@@ -168,6 +210,9 @@ impl User {
     /// # Errors
     /// What it may not: the command, or the last key or channel that no selector allows.
     pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
+        if self.excess_work_to_check(asked) as u64 > work::EXCESS_MAX {
+            return Err(Denied::TooMuchWork);
+        }
         let mut denied = None;
         for selector in self.all_selectors() {
             match asked.by(selector) {
@@ -189,11 +234,9 @@ impl User {
         if hears_all(self) {
             return false;
         }
-        let lacks = |pattern: &[u8]| {
-            !self.all_selectors().any(|own| own.channels().1.iter().any(|it| **it == *pattern))
-        };
+        let own: BTreeSet<_> = self.all_selectors().flat_map(|own| own.channels().1).collect();
         let mut all = other.all_selectors().flat_map(|own| own.channels().1);
-        hears_all(other) || all.any(|pattern| lacks(pattern))
+        hears_all(other) || all.any(|pattern| !own.contains(pattern))
     }
 
     // ---- as it is shown ----------------------------------------------------------------------------------------

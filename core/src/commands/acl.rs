@@ -10,6 +10,7 @@ use crate::access::Txn;
 use crate::acl::{DEFAULT, User, Users};
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
+use crate::work::check_excess;
 
 /// Users are kept on every node, in memory.
 const TOO_MANY: ReplyError = ReplyError::fixed(
@@ -51,7 +52,11 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let name = args.bytes()?;
     let known = tx.users().get(name).map(|user| User::clone(user));
     let mut user = known.unwrap_or_else(|| User::new(all_channels));
-    for rule in args.rest() {
+    let rules = args.rest();
+    let work = user.work_to_set(rules);
+    check_excess(1, work, "it has too many rules")?;
+    tx.view().work().touch(work);
+    for rule in rules {
         user.set(rule, all_channels).map_err(|why| {
             let why = why.text().as_bytes();
             ReplyError::made([b"ERR Error in ACL SETUSER modifier '", *rule, b"': ", why].concat())

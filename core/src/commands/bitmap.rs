@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 
 use super::args::Args;
+use super::repetition::{STRING_WORK_PER_BYTE, check_repeated_keys};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Expiry, Txn, View};
 use crate::bits::{self, Encoding, Overflow};
@@ -305,8 +306,10 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let values = keys.iter().map(|key| Ok(view.string(key)?.unwrap_or_default()));
     let values: Vec<_> = values.collect::<Result<_>>()?;
     let length = values.iter().map(|value| value.len()).max().unwrap_or(0);
-    view.work().touch(length * values.len());
+    check_repeated_keys(&view, keys, STRING_WORK_PER_BYTE)?;
+    view.work().touch(length + values.iter().map(|value| value.len()).sum::<usize>());
     view.budget().reserve(length)?;
+    let shortest = values.iter().map(|value| value.len()).min().unwrap_or(0);
     let mut values = values.into_iter();
     let mut result = Vec::with_capacity(length);
     result.extend_from_slice(&values.next().unwrap_or_default());
@@ -315,9 +318,10 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         result.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
     }
     for value in values {
-        let padded = value.iter().copied().chain(core::iter::repeat(0));
-        result.iter_mut().zip(padded).for_each(|(byte, other)| *byte = combine(*byte, other));
+        result.iter_mut().zip(&*value).for_each(|(byte, other)| *byte = combine(*byte, *other));
     }
+    // Shorter values count as padded with zeroes. One pass has the same effect as one pass for each of them.
+    result[shortest..].iter_mut().for_each(|byte| *byte = combine(*byte, 0));
     if result.is_empty() {
         tx.delete(destination);
     } else {

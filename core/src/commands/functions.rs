@@ -253,9 +253,10 @@ fn list<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
             return Err(ReplyError::made([b"ERR Unknown argument ", args.bytes()?].concat()));
         }
     }
+    pattern.as_deref().map_or(Ok(()), glob::check)?;
     let is_asked = |library: &&Library| {
         let name = library.name.to_ascii_lowercase();
-        pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name.as_bytes()))
+        pattern.as_ref().is_none_or(|pattern| view.work().matches(pattern, name.as_bytes()))
     };
     let all = view.libraries().iter().map(|library| &**library).filter(is_asked);
     let all = all.take_while(|library| {

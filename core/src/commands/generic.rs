@@ -11,6 +11,7 @@ use crate::access::{DATABASES, KeyFacts, Txn, TypeName, View};
 use crate::budget::REPLY_BYTES;
 use crate::canary::{Canary, is_planted};
 use crate::error::{ReplyError, Result};
+use crate::glob;
 use crate::reply::Reply;
 use crate::stamp::UnixMillis;
 
@@ -342,6 +343,7 @@ fn expiretime<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
 
 fn keys<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let pattern = args.bytes()?;
+    glob::check(pattern)?;
     let mut found = Vec::new();
     view.for_each_key(&mut |key, _| {
         if view.work().matches(pattern, key) && view.budget().admits(REPLY_BYTES) {

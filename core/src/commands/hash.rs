@@ -274,6 +274,7 @@ fn hincrby(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn hincrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
+    tx.view().work().calculate(args.argv().iter().skip(3).copied());
     let (key, field, by) = (args.bytes()?, args.bytes()?, args.extended()?);
     if by.plus(Extended::ZERO).is_none() {
         return Err(ReplyError::fixed("ERR value is NaN or Infinity"));
@@ -281,6 +282,7 @@ fn hincrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> 
     let old = match tx.get::<Hash>(key)?.and_then(|hash| hash.get(field)) {
         Some(value) => {
             let wrong = ReplyError::fixed("ERR hash value is not a float");
+            tx.view().work().calculate([value]);
             Extended::parse(value).ok_or(wrong)?
         }
         None => Extended::ZERO,

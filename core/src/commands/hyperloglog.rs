@@ -5,6 +5,7 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::args::Args;
+use super::repetition::{STRING_WORK_PER_BYTE, check_repeated_keys};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Expiry, Txn, View};
 use crate::budget::REPLY_BYTES;
@@ -13,6 +14,8 @@ use crate::events::Class;
 use crate::hyperloglog::{self as sketch, Damaged, Registers};
 use crate::reply::Reply;
 
+/// No valid sparse HyperLogLog is longer: each register takes two bytes at most, and the header is short.
+const SPARSE_BYTES_VALID_MAX: usize = 3 * sketch::NO_REGISTERS.len();
 const DAMAGED: ReplyError = ReplyError::fixed("INVALIDOBJ Corrupted HLL object detected");
 
 pub(super) const FAMILY: Family = Family {
@@ -104,6 +107,7 @@ fn stored<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
 
 /// The highest of each register. Answers whether one of them is dense.
 fn merged(view: &View<'_>, keys: &[&[u8]], registers: &mut Registers) -> Result<bool> {
+    check_repeated_keys(view, keys, STRING_WORK_PER_BYTE)?;
     let mut is_dense = false;
     for key in keys {
         if let Some(bytes) = stored(view, key)? {
@@ -138,7 +142,10 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         tx.notify(Class::String, "pfadd", key);
         return Ok(Reply::flag(true));
     }
-    let old = old.map(|old| copied(tx, &old)).transpose()?;
+    if old.as_ref().is_some_and(|old| old.len() > SPARSE_BYTES_VALID_MAX) {
+        return Err(DAMAGED); // each element could move all the surplus bytes
+    }
+    let old = old.map(Cow::into_owned);
     let mut is_changed = old.is_none();
     let mut bytes = old.unwrap_or_else(sketch::empty);
     for element in elements {

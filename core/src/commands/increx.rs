@@ -86,6 +86,11 @@ fn increx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let mut expiry = lifetime.expiry(tx.now(), "increx", Expiry::Clear, Expiry::Keep)?;
     let old = tx.view().string(key)?;
     let old = old.as_deref().unwrap_or(b"0");
+    if is_float {
+        tx.view()
+            .work()
+            .calculate([Some(old), asked.by, asked.lower, asked.upper].into_iter().flatten());
+    }
     let counted = if is_float { asked.count_floats(old)? } else { asked.count_integers(old)? };
     if let Some(text) = counted.text {
         if only_new_expiry && tx.view().facts(key).is_some_and(|it| it.expires_at.is_some()) {

@@ -264,7 +264,7 @@ fn linsert(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (pivot, element) = (args.bytes()?, args.bytes()?);
     let Some(list) = tx.get::<List>(key)? else { return Ok(Reply::Int(0)) };
     let view = tx.view();
-    let mut elements = list.iter_from(0).inspect(|_| view.work().visit(1));
+    let mut elements = list.iter_from(0).inspect(|own| view.work().read(own));
     let Some(rank) = elements.position(|own| own == pivot) else {
         return Ok(Reply::Int(-1));
     };
@@ -305,7 +305,7 @@ fn lpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         Some(list) => {
             let (back, length) = (rank < 0, list.len());
             let elements = if back { list.iter_back_from(length) } else { list.iter_from(0) };
-            let elements = elements.take(longest).inspect(|_| view.work().visit(1));
+            let elements = elements.take(longest).inspect(|own| view.work().read(own));
             let matching = elements.enumerate().filter(|(_, own)| *own == element);
             let behind = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
             matching
@@ -350,13 +350,17 @@ fn lrem(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let back = count < 0;
     let elements = if back { list.iter_back_from(length) } else { list.iter_from(0) };
     let view = tx.view();
-    let elements = elements.inspect(|_| view.work().visit(1));
+    let elements = elements.inspect(|own| view.work().read(own));
     let matching = elements.enumerate().filter(|(_, own)| *own == element).take(most);
     let matching = matching.take_while(|_| view.budget().admits(size_of::<usize>()));
     let mut ranks: Vec<usize> =
         matching.map(|(at, _)| if back { length - 1 - at } else { at }).collect();
     if ranks.is_empty() {
         return Ok(Reply::Int(0));
+    }
+    if ranks.len() > 1 {
+        // Removing several elements computes the digest of the whole list again.
+        list.iter_from(0).for_each(|own| view.work().read(own));
     }
     if back {
         ranks.reverse();

@@ -9,6 +9,7 @@ use super::lookup::wrong_subcommand;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
+use crate::glob;
 use crate::pubsub::{Kind, SUBSCRIPTION_MEMORY_BYTES};
 use crate::reply::Reply;
 
@@ -237,7 +238,7 @@ fn help<'a>(_view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn numpat<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::Int(view.subscribed(Kind::Pattern).count() as i64))
+    Ok(Reply::Int(view.subscribed(Kind::Pattern).inspect(|_| view.work().visit(1)).count() as i64))
 }
 
 fn numsub<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
@@ -286,6 +287,9 @@ fn begin(
     word: &'static str,
 ) -> Result<Reply<'static>> {
     let names = args.rest();
+    if kind == Kind::Pattern {
+        names.iter().try_for_each(|pattern| glob::check(pattern))?;
+    }
     if !tx.has_room_for(names) {
         return Err(Txn::SUBSCRIPTIONS_FULL);
     }
@@ -347,6 +351,7 @@ fn names_of<'a>(view: &View<'a>, args: Args<'_>, kind: Kind) -> Result<Reply<'a>
         [_, _, ..] => return Err(wrong_subcommand("PUBSUB", args.argv())),
         _ => return Err(ReplyError::SYNTAX),
     };
+    pattern.map_or(Ok(()), glob::check)?;
     let fits = |name: &[u8]| pattern.is_none_or(|pattern| view.work().matches(pattern, name));
     let names = view.subscribed(kind).map(|(name, _)| name).inspect(|_| view.work().visit(1));
     let names = names.filter(|name| fits(name));

@@ -6,6 +6,7 @@ use super::args::Args;
 use crate::access::View;
 use crate::budget::REPLY_BYTES;
 use crate::error::{ReplyError, Result};
+use crate::glob;
 use crate::reply::Reply;
 
 /// What is scanned: some options are for one thing only.
@@ -49,6 +50,7 @@ impl<'a> ScanOptions<'a> {
                 return Err(ReplyError::SYNTAX);
             }
         }
+        options.pattern.map_or(Ok(()), glob::check)?;
         Ok(options)
     }
 

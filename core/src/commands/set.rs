@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use super::no_op::nothing_to_pop;
+use super::repetition::{COLLECTION_WORK_PER_BYTE, check_difference, check_repeated_keys};
 use super::scan::{self, ScanOptions, Scanned};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, random};
 use crate::access::{Txn, View};
@@ -14,6 +15,7 @@ use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::reply::Reply;
 use crate::rng::Rng;
+use crate::work::FREE_PASSES;
 
 /// SPOP that leaves less than one member of so many that it takes makes a new set of those that stay.
 const LEFT_ONE_OF: usize = 5;
@@ -293,12 +295,16 @@ fn scard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn sdiff<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(owned(&difference(&all(view, args.rest())?, view.budget()), view.budget()))
+    Ok(owned(&difference(&operands(view, args.rest())?, view.budget()), view.budget()))
 }
 
 fn sdiffcard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (keys, limit) = keys_and_limit(&mut args, "")?;
-    let sets = all(view, keys)?;
+    let sets = operands(view, keys)?;
+    if sets.len() > FREE_PASSES {
+        // Looking up every member in every other set would be quadratic.
+        return Ok(Reply::Int(difference(&sets).len().min(limit) as i64));
+    }
     let Some((Some(first), others)) = sets.split_first() else { return Ok(Reply::Int(0)) };
     let is_left = |member: &Cow<'_, [u8]>| !others.iter().flatten().any(|it| it.contains(member));
     let members = first.iter().take_while(|member| view.budget().admits_lookup(member));
@@ -307,7 +313,7 @@ fn sdiffcard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn sdiffstore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (to, keys) = (args.bytes()?, args.rest());
-    let result = difference(&all(&tx.view(), keys)?, tx.view().budget());
+    let result = difference(&operands(&tx.view(), keys)?, tx.view().budget());
     Ok(Reply::Int(tx.store(to, "sdiffstore", result) as i64))
 }
 
@@ -480,6 +486,7 @@ fn keys_and_limit<'a>(args: &mut Args<'a>, word: &str) -> Result<(&'a [&'a [u8]]
 
 /// The sets at some keys, none where there is no key. A wrong type anywhere is an error, also behind a key that is not there.
 fn lookup<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>> {
+    check_repeated_keys(view, keys, COLLECTION_WORK_PER_BYTE)?;
     keys.iter().map(|key| view.get::<Set>(key)).collect()
 }
 
@@ -495,6 +502,13 @@ fn present<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Option<Vec<SetRef<'a>>
     let sets: Option<Vec<SetRef<'_>>> = lookup(view, keys)?.into_iter().collect();
     let smallest = sets.iter().flatten().map(|set| set.len()).min().unwrap_or(0);
     view.work().search(smallest.saturating_mul(keys.len()));
+    Ok(sets)
+}
+
+/// Looks up the operands of a difference.
+fn operands<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>> {
+    let sets = all(view, keys)?;
+    check_difference(view, keys, sets.iter().map(|set| set.map_or(0, SetRef::len)))?;
     Ok(sets)
 }
 

@@ -17,6 +17,7 @@ use crate::error::{ReplyError, Result};
 use crate::number::{parse_double, parse_int};
 use crate::record::CollectionRef;
 use crate::reply::Reply;
+use crate::work::{self, FREE_PASSES, SEARCH};
 
 pub(super) const FAMILY: Family = Family {
     group: Group::Generic,
@@ -79,6 +80,9 @@ fn reply(found: Vec<Option<Cow<'_, [u8]>>>) -> Reply<'_> {
 const FOUND_BYTES_MAX: usize = 256 << 20;
 /// Bytes for each element that is sorted: the element and its weight, in the input, the output and the buffer of the sort.
 const SORTED_BYTES: usize = 128;
+
+/// The work of reading one byte of a pattern or weight.
+const WORK_PER_BYTE: usize = 8;
 
 /// What is asked for.
 struct Query<'a> {
@@ -147,6 +151,7 @@ impl<'q> Query<'q> {
         if self.get.is_empty() {
             return Ok(elements.into_iter().map(Some).collect());
         }
+        check_lookups(view, &elements, &self.get)?;
         let (mut found, mut bytes) = (Vec::new(), 0);
         for element in elements {
             for pattern in &self.get {
@@ -217,9 +222,17 @@ impl<'q> Query<'q> {
         if alpha {
             view.work().visit(8 * elements.len()); // each is compared with many others
         }
+        check_lookups(view, &elements, by.as_slice())?;
+        let looked_up = by
+            .into_iter()
+            .flat_map(|by| elements.iter().map(move |element| look_up(view, by, element)));
+        let looked_up: Vec<_> = looked_up.collect();
+        check_weights(view, &looked_up)?;
+        let mut looked_up = looked_up.into_iter();
         let weigh = |element: &Cow<'a, [u8]>| {
+            view.work().touch(element.len());
             let weight = match by {
-                Some(pattern) => look_up(view, pattern, element),
+                Some(_) => looked_up.next().flatten(),
                 None if alpha => return Ok(Weight::Own),
                 None => Some(element.clone()),
             };
@@ -239,6 +252,38 @@ impl<'q> Query<'q> {
         });
         Ok(weighed.into_iter().map(|(_, element)| element).collect())
     }
+}
+
+/// Checks that building and looking up a key for each element and each pattern stays within the limit on work.
+fn check_lookups(view: &View<'_>, elements: &[Cow<'_, [u8]>], patterns: &[&[u8]]) -> Result<()> {
+    let cause = "it applies many or long patterns to each element";
+    let pattern_work: usize =
+        patterns.iter().map(|pattern| SEARCH + WORK_PER_BYTE * pattern.len()).sum();
+    work::check_excess(
+        elements.len(),
+        pattern_work.saturating_sub(2 * FREE_PASSES * SEARCH),
+        cause,
+    )?;
+    let element_bytes: usize = elements.iter().map(|element| element.len()).sum();
+    work::check_excess(
+        patterns.len().saturating_sub(FREE_PASSES),
+        WORK_PER_BYTE * element_bytes,
+        cause,
+    )?;
+    // The lookups count themselves.
+    view.work().touch(
+        elements.len() * (pattern_work - patterns.len() * SEARCH) + patterns.len() * element_bytes,
+    );
+    Ok(())
+}
+
+/// Checks that parsing or comparing the weights stays within the limit on work: any number of elements may share one long weight.
+fn check_weights(view: &View<'_>, weights: &[Option<Cow<'_, [u8]>>]) -> Result<()> {
+    let bytes: usize = weights.iter().flatten().map(|weight| weight.len()).sum();
+    let shared = bytes.saturating_sub(view.database_bytes() as usize + weights.len() * work::VISIT);
+    work::check_excess(shared, 2 * WORK_PER_BYTE, "many elements have the same long weight")?;
+    view.work().touch(WORK_PER_BYTE * bytes);
+    Ok(())
 }
 
 fn cut<T>(mut all: Vec<T>, start: usize, count: usize) -> Vec<T> {

@@ -403,7 +403,9 @@ fn incrby(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 fn incrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let old = match tx.view().string(key)? {
+    let work = tx.view().work();
+    work.calculate(args.argv().iter().skip(2).copied());
+    let old = match tx.view().string(key)?.inspect(|value| work.calculate([&**value])) {
         Some(value) => crate::number::Extended::parse(&value).ok_or(ReplyError::NOT_A_FLOAT)?,
         None => crate::number::Extended::ZERO,
     };

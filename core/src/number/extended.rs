@@ -24,6 +24,8 @@ const INFINITE: i64 = i64::MAX;
 const DECIMALS: usize = 17;
 /// Longest text of a number: Redis's buffer.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
+/// The largest power of ten that fits into one word of a `Big`.
+const BILLION: u32 = 1_000_000_000;
 
 /// A number: `significand * 2^exponent`, significand normalised to 64 bits unless 0. Infinities have an exponent of their own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +54,11 @@ impl Big {
         if carry > 0 {
             self.0.push(carry as u32);
         }
+    }
+
+    fn mul_power_of_ten(&mut self, power: i64) {
+        (0..power / 9).for_each(|_| self.mul_add(BILLION, 0));
+        self.mul_add(10_u32.pow((power % 9) as u32), 0);
     }
 
     fn shift_left(&mut self, bits: usize) {
@@ -147,6 +154,18 @@ impl Extended {
         }
     }
 
+    /// Estimates the work of parsing `text` and printing the number, in the unit of `crate::work`. Both take time that is quadratic in the
+    /// number of digits, which an exponent can raise to five thousand.
+    pub(crate) fn work(text: &[u8]) -> usize {
+        if text.len() > TEXT_BYTES_MAX {
+            return 0;
+        }
+        let exponent = text.iter().rposition(|byte| b"eEpP".contains(byte));
+        let exponent = exponent.and_then(|at| parse_exponent(&text[at + 1..])).unwrap_or(0);
+        let digits = text.len() + exponent.abs().min(POWER_MAX) as usize;
+        digits * digits / 4
+    }
+
     fn parse_hex(negative: bool, text: &[u8]) -> Option<Self> {
         let text = Text::read(text, 16, b'p')?;
         let mut big = Big(vec![0]);
@@ -191,11 +210,11 @@ impl Extended {
 
     fn from_decimal(negative: bool, mut digits: Big, exponent: i64, more: bool) -> Option<Self> {
         if exponent >= 0 {
-            (0..exponent).for_each(|_| digits.mul_add(10, 0));
+            digits.mul_power_of_ten(exponent);
             return Self::round(negative, &digits, 0, more);
         }
         let mut divisor = Big(vec![1]);
-        (0..-exponent).for_each(|_| divisor.mul_add(10, 0));
+        divisor.mul_power_of_ten(-exponent);
         // Enough bits that the quotient has more than 64.
         let shift = (divisor.bits() + 66).saturating_sub(digits.bits());
         digits.shift_left(shift);
@@ -316,8 +335,10 @@ impl Extended {
         }
         let mut digits = Vec::new();
         while scaled.bits() > 0 {
-            digits.push(b'0' + scaled.div_small(10) as u8);
+            let nine = scaled.div_small(BILLION);
+            digits.extend((0..9).map(|power| b'0' + (nine / 10_u32.pow(power) % 10) as u8));
         }
+        while digits.pop_if(|digit| *digit == b'0').is_some() {}
         while digits.len() <= DECIMALS {
             digits.push(b'0');
         }

@@ -16,6 +16,9 @@ use crate::number::{int_bytes, parse_int};
 /// Entries and bytes of a listpack: `stream-node-max-entries` and `stream-node-max-bytes`.
 const NODE_ENTRIES_MAX: usize = 100;
 const NODE_BYTES_MAX: usize = 4096;
+/// A listpack stores shared field names once, but they are processed again for each entry. This limits the bytes processed, as a multiple
+/// of the listpack's size. A listpack of no more entries than this always passes.
+const NAME_EXPANSION_MAX: usize = 1024;
 /// Marks of an entry: it was deleted; it has the fields that the first one says.
 const IS_DELETED: i64 = 1;
 const HAS_SAME_FIELDS: i64 = 2;
@@ -177,6 +180,8 @@ fn add_packed(
     budget.admits_briefly(fields.min(bytes.len()) * FIELD_BYTES).then_some(())?;
     let names: Vec<Word<'_>> = (0..fields).map(|_| word()).collect::<Option<_>>()?;
     (number(word()?)? == 0).then_some(())?;
+    let name_bytes: usize = names.iter().map(|name| name.len()).sum();
+    let mut expansions_left = NAME_EXPANSION_MAX.saturating_mul(bytes.len()) / name_bytes.max(1);
     for _ in 0..count {
         let flags = number(word()?)?;
         let (ms, seq) = (number(word()?)? as u64, number(word()?)? as u64);
@@ -191,6 +196,7 @@ fn add_packed(
                 words.push(word()?);
             }
         } else {
+            expansions_left = expansions_left.checked_sub(1)?;
             for name in &names {
                 words.extend([name.clone(), word()?]);
             }

@@ -268,7 +268,7 @@ fn scripts_pay_for_long_words() {
         redis.call('HSET', 'h', v, 1)
         redis.call('PUBLISH', 'none', '')";
     eval(&mut world, body, &[]);
-    let pattern = format!("*{}b", "a".repeat(1000));
+    let pattern = format!("*{}b*", "a".repeat(1000));
     world.run_as(9, &format!("PSUBSCRIBE {pattern}"));
     let long = "a".repeat(100_000);
     for line in [

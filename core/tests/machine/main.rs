@@ -22,6 +22,7 @@ mod table;
 mod touched;
 mod twins;
 mod waiting;
+mod work;
 
 // These modules are shared with other test binaries.
 #[path = "../redis/mod.rs"]

@@ -468,7 +468,7 @@ fn filter(kind: &[u8], value: &[u8]) -> Result<Filter, ReplyError> {
     match kind.to_ascii_uppercase().as_slice() {
         b"MODULE" => Ok(Filter::Module),
         b"ACLCAT" => Ok(Filter::Category(Categories::named(&value))),
-        b"PATTERN" => Ok(Filter::Pattern(value)),
+        b"PATTERN" => glob::check(&value).map(|()| Filter::Pattern(value)),
         _ => Err(ReplyError::SYNTAX),
     }
 }

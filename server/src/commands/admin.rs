@@ -3,7 +3,7 @@
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
-use steadfast_core::settings;
+use steadfast_core::{glob, settings};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
@@ -175,7 +175,11 @@ fn bgsave(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOut
 
 fn config_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let shared = node.machine().settings();
-    let found = node.config().matching(shared, argv.get(2..).unwrap_or_default());
+    let patterns = argv.get(2..).unwrap_or_default();
+    if let Err(error) = patterns.iter().try_for_each(|pattern| glob::check(pattern)) {
+        return Err(error).into();
+    }
+    let found = node.config().matching(shared, patterns);
     let pair = |(name, value): (&str, String)| (Reply::bulk_owned(name), Reply::bulk_owned(value));
     LocalOutcome::Reply(Reply::Map(found.into_iter().map(pair).collect()))
 }

@@ -495,11 +495,10 @@ impl Config {
 
     /// CONFIG GET, of these settings and those that all nodes share.
     pub fn matching(&self, shared: &Settings, patterns: &[&[u8]]) -> Vec<(&'static str, String)> {
-        let fits = |name: &str| {
-            let lower =
-                |pattern: &&[u8]| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes());
-            patterns.iter().any(lower)
-        };
+        let patterns: Vec<_> =
+            patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
+        let fits =
+            |name: &str| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes()));
         let of_each = |directive: &'static Directive| {
             let value = directive.show(self);
             value

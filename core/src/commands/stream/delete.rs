@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::PENDING_EDITS;
 use super::ids;
-use crate::access::Txn;
+use crate::access::{Txn, View};
 use crate::collections::{Group, Id, Stream};
 use crate::commands::args::Args;
 use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
@@ -13,6 +13,7 @@ use crate::error::{ReplyError, Result};
 use crate::events::Class;
 use crate::number::parse_int;
 use crate::reply::Reply;
+use crate::work::{self, FREE_PASSES, SEARCH};
 
 pub(in crate::commands) const FAMILY: Family = Family {
     group: Families::Stream,
@@ -72,8 +73,30 @@ impl References {
         all.into_iter().find(|(word, _)| args.eat(word)).map(|(_, references)| references)
     }
 
-    pub(super) fn delete(self, stream: &mut Stream, id: Id) -> Deleted {
-        let groups: Vec<_> = stream.ledger.groups().map(|(_, group)| group).collect();
+    /// Returns the consumer groups that must be consulted to delete `entries` entries, and counts that work.
+    ///
+    /// # Errors
+    /// Consulting every group for every entry would exceed the limit on work.
+    pub(super) fn groups(
+        self,
+        view: &View<'_>,
+        stream: &Stream,
+        entries: usize,
+    ) -> Result<Vec<Group>> {
+        if self == Self::Stay || entries == 0 {
+            return Ok(Vec::new());
+        }
+        view.budget().reserve_each(stream.ledger.group_count(), size_of::<Group>())?;
+        let groups = stream.ledger.groups().inspect(|(name, _)| view.work().read(name));
+        let groups: Vec<_> = groups.map(|(_, group)| group).collect();
+        let cause = "it looks up each entry in many consumer groups";
+        work::check_excess(groups.len().saturating_sub(FREE_PASSES), entries * SEARCH, cause)?;
+        view.work().search(groups.len() * entries);
+        Ok(groups)
+    }
+
+    /// Deletes one entry. `groups` is the result of [`Self::groups`].
+    pub(super) fn delete(self, stream: &mut Stream, groups: &[Group], id: Id) -> Deleted {
         match self {
             Self::Stay => {}
             Self::Go => groups.iter().for_each(|group| {
@@ -122,9 +145,9 @@ fn xackdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, name) = (args.bytes()?, args.bytes()?);
     let (references, ids) = asked(args)?;
     let group = tx.get::<Stream>(key)?.and_then(|stream| stream.ledger.group(name));
-    delete(tx, key, ids, |stream, id| {
+    delete(tx, key, references, ids, |stream, groups, id| {
         let is_pending = group.is_some_and(|group| stream.ledger.acknowledge(&group, id));
-        match is_pending.then(|| references.delete(stream, id)) {
+        match is_pending.then(|| references.delete(stream, groups, id)) {
             None => Deleted::Missing,
             Some(Deleted::Missing) => Deleted::Yes, // it was deleted before
             Some(deleted) => deleted,
@@ -135,28 +158,29 @@ fn xackdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn xdelex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let (references, ids) = asked(args)?;
-    delete(tx, key, ids, |stream, id| references.delete(stream, id))
+    delete(tx, key, references, ids, |stream, groups, id| references.delete(stream, groups, id))
 }
 
 /// Deletes one entry after the other; answers what became of each.
 fn delete(
     tx: &mut Txn<'_>,
     key: &[u8],
+    references: References,
     ids: Vec<Id>,
-    mut one: impl FnMut(&mut Stream, Id) -> Deleted,
+    mut one: impl FnMut(&mut Stream, &[Group], Id) -> Deleted,
 ) -> Result<Reply<'static>> {
     let answers = |all: Vec<Deleted>| {
         Reply::Array(all.into_iter().map(|deleted| Reply::Int(deleted as i64)).collect())
     };
-    let Some(groups) = tx.get::<Stream>(key)?.map(|stream| stream.ledger.group_count()) else {
+    let Some(stream) = tx.get::<Stream>(key)? else {
         return Ok(answers(ids.iter().map(|_| Deleted::Missing).collect()));
     };
-    tx.view().work().search(groups * ids.len());
-    tx.view().budget().reserve_each(groups, size_of::<Group>())?;
-    tx.expect_edits(PENDING_EDITS * groups * ids.len());
+    let groups = references.groups(&tx.view(), stream, ids.len())?;
+    tx.view().work().search(ids.len());
+    tx.expect_edits(PENDING_EDITS * groups.len() * ids.len());
     let (all, shrinks) = tx.change_stream(key, |stream| {
         let length = stream.len();
-        let all: Vec<Deleted> = ids.into_iter().map(|id| one(stream, id)).collect();
+        let all: Vec<Deleted> = ids.into_iter().map(|id| one(stream, &groups, id)).collect();
         ((all, stream.len() < length), true)
     })?;
     if shrinks {

@@ -212,10 +212,10 @@ fn xadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let id = asked.behind(last, tx.now()).ok_or(ReplyError::fixed(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
-    let budget = tx.budget();
+    let groups = options.groups(&tx.view(), stream, Some(id))?;
     let trimmed = tx.edit::<Stream, _>(key, "xadd", |stream| {
         stream.add(id, words);
-        (options.trim(stream, &budget), true)
+        (options.trim(stream, &groups), true)
     })?;
     if trimmed > 0 {
         tx.notify(Class::Stream, "xtrim", key);
@@ -330,12 +330,10 @@ fn xsetid(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn xtrim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let options = Options::of_trim(&mut args)?;
-    if tx.get::<Stream>(key)?.is_none() {
-        return Ok(Reply::Int(0));
-    }
-    let budget = tx.budget();
+    let Some(stream) = tx.get::<Stream>(key)? else { return Ok(Reply::Int(0)) };
+    let groups = options.groups(&tx.view(), Some(stream), None)?;
     let trimmed = tx.edit::<Stream, _>(key, "xtrim", |stream| {
-        let trimmed = options.trim(stream, &budget);
+        let trimmed = options.trim(stream, &groups);
         (trimmed, trimmed > 0)
     })?;
     Ok(Reply::Int(trimmed as i64))

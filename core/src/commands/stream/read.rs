@@ -19,6 +19,7 @@ use crate::events::Class;
 use crate::number::parse_int;
 use crate::reply::Reply;
 use crate::stamp::UnixMillis;
+use crate::work::{self, FREE_PASSES};
 
 pub(in crate::commands) const FAMILY: Family = Family {
     group: Families::Stream,
@@ -66,6 +67,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
 
 /// What it takes to note that an entry was delivered.
 const SEARCHES: usize = 3;
+/// The work of encoding, finding and storing one byte of a group or consumer name.
+const NAME_WORK_PER_BYTE: usize = 16;
 
 /// What is asked for.
 struct Asked<'a> {
@@ -239,6 +242,14 @@ fn xreadgroup(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {
     let asked = Asked::parse(args, tx.now(), true)?;
     asked.refuse_repetition(&tx.view())?;
     let (group, consumer) = asked.group.unwrap_or_default();
+    let name_work = NAME_WORK_PER_BYTE * (group.len() + consumer.len());
+    let streams = asked.streams.len() / 2;
+    work::check_excess(
+        streams.saturating_sub(FREE_PASSES),
+        name_work,
+        "it looks up long names in many streams",
+    )?;
+    tx.view().work().touch(streams * name_work);
     let mut wanted = Vec::new();
     for (key, word) in asked.pairs() {
         let stream = tx.get::<Stream>(key)?;

@@ -4,8 +4,8 @@ use super::delete::{Deleted, References};
 use super::{Id, id};
 use alloc::vec::Vec;
 
-use crate::budget::Budget;
-use crate::collections::Stream;
+use crate::access::View;
+use crate::collections::{Group, Stream};
 use crate::commands::args::Args;
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
@@ -167,24 +167,50 @@ impl Options {
         Ok(self)
     }
 
-    /// Takes out what is too much; answers how many entries that was.
-    pub(super) fn trim(&self, stream: &mut Stream, budget: &Budget) -> usize {
-        let length = stream.len();
+    /// Returns the consumer groups that [`Self::trim`] needs after the entry `added`, if any, was appended to `stream`.
+    ///
+    /// # Errors
+    /// Consulting every group for every trimmed entry would exceed the limit on work.
+    pub(super) fn groups(
+        &self,
+        view: &View<'_>,
+        stream: Option<&Stream>,
+        added: Option<Id>,
+    ) -> Result<Vec<Group>> {
+        let (Some(stream), Some(references)) = (stream, self.references) else {
+            return Ok(Vec::new());
+        };
+        let count = self.surplus(stream, added);
+        let by_length = matches!(self.threshold, Some(Threshold::Length(_)));
+        let may_skip = count > 0 && by_length && references == References::MustBeNone;
+        let skipped = if may_skip { PASSED_OVER_MAX.min(stream.len()) } else { 0 };
+        if count > 0 && references != References::Stay {
+            // The ids are listed, and removing them one by one may copy the whole ledger.
+            view.budget()
+                .reserve((count + skipped) * size_of::<Id>() + stream.ledger.records().bytes())?;
+        }
+        references.groups(view, stream, count + skipped)
+    }
+
+    /// The number of entries to trim after the entry `added`, if any, was appended to `stream`.
+    fn surplus(&self, stream: &Stream, added: Option<Id>) -> usize {
+        let length = stream.len() + usize::from(added.is_some());
         let beyond = match self.threshold {
             None => 0,
             Some(Threshold::Length(most)) => length.saturating_sub(most),
-            Some(Threshold::From(id)) => stream.rank(id),
+            Some(Threshold::From(id)) => {
+                stream.rank(id) + usize::from(added.is_some_and(|added| added < id))
+            }
         };
-        let count = if self.is_rough { self.roughly(beyond, length) } else { beyond };
+        if self.is_rough { self.roughly(beyond, length) } else { beyond }
+    }
+
+    /// Takes out what is too much; answers how many entries that was.
+    pub(super) fn trim(&self, stream: &mut Stream, groups: &[Group]) -> usize {
+        let count = self.surplus(stream, None);
         let references = self.references.unwrap_or_default();
         if references != References::Stay {
-            // The ids are listed, and removing them one by one may copy the whole ledger.
-            let bytes = count * size_of::<Id>() + count.min(1) * stream.ledger.records().bytes();
-            return if budget.admits(bytes) {
-                self.trim_each(stream, count, references)
-            } else {
-                0
-            };
+            return self.trim_each(stream, groups, count, references);
         }
         if count > 0 {
             stream.trim(count);
@@ -193,7 +219,13 @@ impl Options {
     }
 
     /// The same where groups are asked about each entry: one that has to stay is passed over, and by length another one goes in its place.
-    fn trim_each(&self, stream: &mut Stream, count: usize, references: References) -> usize {
+    fn trim_each(
+        &self,
+        stream: &mut Stream,
+        groups: &[Group],
+        count: usize,
+        references: References,
+    ) -> usize {
         if count == 0 {
             return 0;
         }
@@ -201,7 +233,8 @@ impl Options {
         let candidates = stream.range(Id::MIN, Id::MAX).map(|entry| entry.id);
         let ids: Vec<Id> =
             candidates.take(if by_id { count } else { count + PASSED_OVER_MAX }).collect();
-        let gone = ids.into_iter().filter(|id| references.delete(stream, *id) == Deleted::Yes);
+        let gone =
+            ids.into_iter().filter(|id| references.delete(stream, groups, *id) == Deleted::Yes);
         gone.take(count).count()
     }
 

@@ -1,8 +1,8 @@
 //! Unions, intersections and differences of sorted sets, and of sets, whose members have the score 1.
 
 use alloc::borrow::Cow;
-use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -11,11 +11,14 @@ use crate::access::{Txn, View};
 use crate::budget::Budget;
 use crate::collections::{SetRef, Zset, ZsetRef};
 use crate::commands::args::Args;
+use crate::commands::repetition::{
+    COLLECTION_WORK_PER_BYTE, check_difference, check_repeated_keys,
+};
 use crate::error::{ReplyError, Result};
 use crate::number::{parse_double, parse_int};
 use crate::record::CollectionRef;
 use crate::reply::Reply;
-use crate::work::Work;
+use crate::work::{FREE_PASSES, Work};
 
 /// Which sets are combined.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -172,6 +175,10 @@ impl<'a> Call<'a> {
             budget: view.budget(),
         };
         call.parse_options(words, operation, purpose)?;
+        check_repeated_keys(view, keys, COLLECTION_WORK_PER_BYTE)?;
+        if operation == Operation::Difference {
+            check_difference(view, keys, call.sources.iter().map(Source::len))?;
+        }
         Ok(call)
     }
 
@@ -265,7 +272,17 @@ impl<'a> Call<'a> {
 
     fn difference(&self) -> Members<'a> {
         let Some((first, others)) = self.sources.split_first() else { return Vec::new() };
-        let is_left = |member: &[u8]| others.iter().all(|other| other.score(member).is_none());
+        // Looking up every member in each of many small sets would be quadratic, so their members are looked up in the first set.
+        let length = if others.len() > FREE_PASSES { first.len() } else { 0 };
+        let (small, large): (Vec<&Source<'a>>, Vec<_>) =
+            others.iter().partition(|other| other.len() < length);
+        let members = small.iter().flat_map(|other| other.iter()).map(|(member, _)| member);
+        let removed: BTreeSet<_> = members
+            .filter(|member| first.score(member).is_some() && self.budget.admits(MEMBER_BYTES))
+            .collect();
+        let is_left = |member: &[u8]| {
+            !removed.contains(member) && large.iter().all(|other| other.score(member).is_none())
+        };
         let left = first.iter().filter(|(member, _)| is_left(member));
         left.take_while(|_| self.budget.admits(MEMBER_BYTES)).collect()
     }

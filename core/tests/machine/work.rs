@@ -1,0 +1,434 @@
+//! No request costs work out of proportion to its size and the data that it names.
+//!
+//! The tests read the machine's work count and never a clock. Some inputs are so large that a quadratic algorithm would not finish.
+
+use proptest::prelude::*;
+use steadfast_core::acl::{Asked, Denied, RuleError, User};
+use steadfast_core::commands::{Group, resolve};
+use steadfast_core::entry::push_transaction;
+use steadfast_core::{glob, rdb};
+use steadfast_lua::Engine;
+
+use crate::world::{CLIENT, NO_LIMIT, Net, Words, World, words};
+
+const TOO_LONG: &str = "-ERR the command would take too long because ";
+const TOO_COMPLEX: &str = "-ERR the pattern is too complex";
+const USED_UP: &str = "-ERR the transaction has used up its budget";
+
+fn lua_world() -> World {
+    World::with(Net::around(|| Box::new(Engine::new())))
+}
+
+/// ` {prefix}0 {prefix}1 ...`, with `count` arguments.
+fn numbered(prefix: &str, count: usize) -> String {
+    (0..count).map(|number| format!(" {prefix}{number}")).collect::<Vec<_>>().concat()
+}
+
+/// Applies `command(0)` to `command(count - 1)` in one entry.
+fn run_each(world: &mut World, count: usize, command: impl Fn(usize) -> String) {
+    let commands: Vec<Words> = (0..count).map(|number| words(&command(number))).collect();
+    assert!(world.run(0, &commands).words().iter().all(|reply| !reply.starts_with('-')));
+}
+
+/// Returns the reply to a command and the instructions that it cost.
+fn measure(world: &mut World, line: &str) -> (String, u64) {
+    let before = world.machine.work_instructions();
+    let reply = world.say(line);
+    (reply, world.machine.work_instructions() - before)
+}
+
+/// Asserts that a command is rejected for `cause` before it has changed any key.
+#[track_caller]
+fn assert_too_long(world: &mut World, line: &str, cause: &str) {
+    let revision = world.machine.revision();
+    let reply = world.say(line);
+    assert!(reply.starts_with(TOO_LONG) && reply.contains(cause), "{line:.40}: {reply:.200}");
+    assert_eq!(world.machine.revision(), revision, "{line:.40}");
+}
+
+/// Matches by the definition: a star takes any number of bytes. Each other element is matched alone.
+fn matches_by_definition(elements: &[&str], subject: &[u8]) -> bool {
+    let mut reachable: Vec<bool> = (0..=subject.len()).map(|length| length == 0).collect();
+    for element in elements {
+        let ends_at = |end: usize| match *element {
+            "*" => reachable[..=end].contains(&true),
+            _ => {
+                end > 0
+                    && reachable[end - 1]
+                    && glob::matches(element.as_bytes(), &subject[end - 1..end])
+            }
+        };
+        reachable = (0..=subject.len()).map(ends_at).collect();
+    }
+    reachable[subject.len()]
+}
+
+/// Pattern elements without stars, most of which match `a`. Half of the segments are literal.
+fn segment() -> impl Strategy<Value = Vec<&'static str>> {
+    let literal = [["a"; 20].as_slice(), &["\\a", "\\a", "b", "\\*"]].concat();
+    let wildcard = [literal.as_slice(), &["?", "?", "[ab]", "[^b]", "[*-a]", "[\\]a]"]].concat();
+    let of = |elements| prop::collection::vec(prop::sample::select(elements), 0..24);
+    prop_oneof![of(literal), of(wildcard)]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// All search algorithms of the matcher agree with the definition.
+    #[test]
+    fn patterns_match_by_the_definition(
+        segments in prop::collection::vec(segment(), 1..5),
+        subject in prop::collection::vec(prop::sample::select([[b'a'; 20].as_slice(), b"b*"].concat()), 1..120),
+        (star_first, star_last) in any::<(bool, bool)>(),
+    ) {
+        let stars = |is_there: bool| vec!["*"; usize::from(is_there)];
+        let elements = [stars(star_first), segments.join(&"*"), stars(star_last)].concat();
+        let pattern = elements.concat();
+        prop_assert_eq!(glob::matches(pattern.as_bytes(), &subject), matches_by_definition(&elements, &subject), "{}", pattern);
+    }
+}
+
+/// A backtracking matcher would need 10^11 steps for each of these patterns.
+#[test]
+fn long_patterns_match_in_linear_time() {
+    let mut world = World::new();
+    let (key, run) = ("a".repeat(1_000_000), "a".repeat(200_000));
+    world.say(&format!("SET {key} 1"));
+    let wildcards = format!("*{}b*", "a?".repeat(63));
+    for pattern in [
+        format!("*{run}b"),
+        format!("*{run}b*"),
+        format!("*{run}?b"),
+        "*?".repeat(200_000) + "b",
+        wildcards,
+    ] {
+        let (reply, work) = measure(&mut world, &format!("KEYS {pattern}"));
+        assert!(reply == "[]" && work < 1_000_000, "{pattern:.20}: {reply} after {work}");
+    }
+    world.run_as(9, &format!("PSUBSCRIBE *{run}b* *{run}*"));
+    assert_eq!(world.say(&format!("PUBLISH {key} message")), ":1");
+}
+
+/// Patterns that can't be matched in linear time are rejected wherever a client can send one.
+#[test]
+fn complex_patterns_are_rejected() {
+    let mut world = World::new();
+    ["HSET h f v", "SADD s m", "ZADD z 1 m"].iter().for_each(|line| drop(world.say(line)));
+    for pattern in
+        [format!("*{}*", "?".repeat(129)), format!("[{}]", "a".repeat(1023)), "*".repeat(1026)]
+    {
+        for command in [
+            "KEYS",
+            "SCAN 0 MATCH",
+            "HSCAN h 0 MATCH",
+            "SSCAN s 0 MATCH",
+            "ZSCAN z 0 MATCH",
+            "PSUBSCRIBE",
+            "PUBSUB CHANNELS",
+            "PUBSUB SHARDCHANNELS",
+            "FUNCTION LIST LIBRARYNAME",
+        ] {
+            let reply = world.say(&format!("{command} {pattern}"));
+            assert!(reply.starts_with(TOO_COMPLEX), "{command} {pattern:.10}: {reply}");
+        }
+        for sign in ["~", "&"] {
+            let outcome = User::new(false).set(format!("{sign}{pattern}").as_bytes(), false);
+            assert_eq!(outcome, Err(RuleError::PatternTooComplex));
+        }
+    }
+    for pattern in
+        [format!("*{}*", "[0-9a-f]".repeat(128)), "?".repeat(5000) + "*" + &"?".repeat(5000)]
+    {
+        assert_eq!(glob::check(pattern.as_bytes()), Ok(()));
+    }
+}
+
+/// Naming one large key many times is rejected, but a few repetitions work as in Redis.
+#[test]
+fn repeated_keys_are_limited() {
+    let mut world = World::new();
+    world.say(&format!("SADD s{}", numbered("member", 5000)));
+    world.say(&format!("ZADD z{}", numbered("1 member", 5000)));
+    world.say(&format!("PFADD p{}", numbered("member", 5000)));
+    world.say("SETRANGE b 100000 x");
+    let count = 100_000;
+    for (command, key) in [
+        ("SUNION", " s"),
+        ("SUNIONSTORE to", " s"),
+        ("SINTERSTORE to", " s"),
+        ("SDIFFSTORE to", " s"),
+        ("SUNIONCARD 100000", " s"),
+        ("ZUNIONSTORE to 100000", " z"),
+        ("ZINTERSTORE to 100000", " z"),
+        ("ZINTERCARD 100000", " s"),
+        ("ZDIFF 100000", " z"),
+        ("BITOP XOR to", " b"),
+        ("PFCOUNT", " p"),
+        ("PFMERGE to", " p"),
+    ] {
+        assert_too_long(
+            &mut world,
+            &format!("{command}{}", key.repeat(count)),
+            "repeats the same keys",
+        );
+    }
+    assert_eq!(world.say(&format!("ZUNIONSTORE to 10{}", " z".repeat(10))), ":5000");
+    assert_eq!(world.say("ZSCORE to member1"), "Double(10.0)");
+}
+
+/// One large operand and many small ones cost their sum, not their product.
+#[test]
+fn many_small_operands_cost_their_sum() {
+    let mut world = World::new();
+    world.say(&format!("SADD s{}", numbered("m", 5000)));
+    world.say("SETRANGE bits 100000 x");
+    run_each(&mut world, 2000, |number| format!("SADD s{number} m{number} other"));
+    run_each(&mut world, 2000, |number| format!("SET b{number} x"));
+    let (sets, strings) = (numbered("s", 2000), numbered("b", 2000));
+    for (line, expected) in [
+        (format!("ZDIFFSTORE to 2001 s{sets}"), ":3000"),
+        (format!("SDIFFCARD 2001 s{sets}"), ":3000"),
+        (format!("BITOP OR or bits{strings}"), ":100001"),
+        (format!("BITOP AND and bits{strings}"), ":100001"),
+    ] {
+        let (reply, work) = measure(&mut world, &line);
+        assert!(reply == expected && work < 2_000_000, "{line:.20}: {reply} after {work}");
+    }
+    assert_eq!([world.say("BITCOUNT or"), world.say("BITCOUNT and")], [":8", ":0"]);
+    world.say(&format!("SADD long {}", "m".repeat(4_000_000)));
+    assert_too_long(&mut world, &format!("SDIFFSTORE to long{sets}"), "long members");
+}
+
+/// SORT limits the product of elements and patterns, and of elements and a weight that they share.
+#[test]
+fn sort_limits_its_patterns() {
+    let mut world = World::new();
+    world.say(&format!("RPUSH l{}", " 1".repeat(10_000)));
+    world.say(&format!("SET w1 {}", "0".repeat(100_000)));
+    assert_too_long(
+        &mut world,
+        &format!("SORT l{} STORE to", " GET x*".repeat(1000)),
+        "many or long patterns",
+    );
+    assert_too_long(
+        &mut world,
+        &format!("SORT l BY {}* STORE to", "x".repeat(100_000)),
+        "many or long patterns",
+    );
+    assert_too_long(&mut world, "SORT l BY w* STORE to", "same long weight");
+    assert_too_long(&mut world, "SORT l BY w* ALPHA STORE to", "same long weight");
+    assert_eq!(world.say("SORT l BY x* GET # GET y* STORE to"), ":20000");
+}
+
+/// Stream commands limit the product of entries and groups, and of streams and the length of a name.
+#[test]
+fn streams_limit_their_groups() {
+    let mut world = World::new();
+    run_each(&mut world, 4000, |number| format!("XADD q 1-{number} f v"));
+    run_each(&mut world, 4000, |number| format!("XGROUP CREATE q g{number} $"));
+    let ids = numbered("1-", 4000);
+    for line in [
+        format!("XDELEX q DELREF IDS 4000{ids}"),
+        format!("XACKDEL q g1 ACKED IDS 4000{ids}"),
+        "XTRIM q MAXLEN 0 DELREF".to_owned(),
+        "XADD q ACKED MINID 2 * f v".to_owned(),
+    ] {
+        assert_too_long(&mut world, &line, "many consumer groups");
+    }
+    let (reply, work) = measure(&mut world, &format!("XDELEX q KEEPREF IDS 4000{ids}"));
+    assert!(reply.starts_with("[:1 :1") && work < 1_000_000, "{reply:.20} after {work}");
+    world.say("XGROUP CREATE small g $ MKSTREAM");
+    let streams = " small".repeat(1000) + &" >".repeat(1000);
+    let line = format!("XREADGROUP GROUP g {} STREAMS{streams}", "c".repeat(1_000_000));
+    assert_too_long(&mut world, &line, "long names");
+}
+
+/// A stream payload with one listpack, in which `entries` entries share a field name of 100,000 bytes.
+fn payload_with_shared_name(entries: u16) -> Vec<u8> {
+    let number = |value: u16| [&[0xF1][..], &value.to_le_bytes(), &[3]].concat();
+    let length = |value: usize| [&[0x80][..], &(value as u32).to_be_bytes()].concat();
+    let name = [&[0xF0][..], &100_000_u32.to_le_bytes(), &vec![b'n'; 100_000], &[0x06, 0x8D, 0xA5]]
+        .concat();
+    let mut items = [number(entries), number(0), number(1), name, number(0)].concat();
+    (1..=entries).for_each(|id| items.extend([2, id, 0, 7, 4].map(number).concat()));
+    let listpack =
+        [&(items.len() as u32 + 7).to_le_bytes()[..], &[0xFF; 2], &items, &[0xFF]].concat();
+    let count = length(entries.into());
+    let mut payload =
+        [&[15, 1, 16][..], &[0; 16], &length(listpack.len()), &listpack, &count, &count, &[0, 0]]
+            .concat();
+    rdb::finish(&mut payload, 10);
+    payload
+}
+
+/// RESTORE limits how often a short payload makes it process a long field name.
+#[test]
+fn restore_limits_shared_field_names() {
+    let mut world = World::new();
+    for (entries, expected) in [(100, "Ok"), (3000, "-ERR Bad data format")] {
+        let command =
+            [words("RESTORE q 0"), vec![payload_with_shared_name(entries)], words("REPLACE")]
+                .concat();
+        assert_eq!(world.run(0, &[command]).words(), [expected]);
+    }
+}
+
+/// A client that waits for many keys is retried once after a request, not once for each key.
+#[test]
+fn a_waiter_is_retried_once_for_all_its_keys() {
+    let mut world = World::new();
+    let waits = format!("XREAD BLOCK 0 STREAMS{}{}", numbered("q", 1000), " 5".repeat(1000));
+    assert_eq!(world.run_as(9, &waits).blocked.len(), 1);
+    let adds: Vec<_> =
+        (0..1000).map(|number| (0, words(&format!("XADD q{number} 1 f v")))).collect();
+    let before = world.machine.work_instructions();
+    world.exec(&[], &adds);
+    let work = world.machine.work_instructions() - before;
+    assert!(work < 2_000_000, "{work}");
+    assert_eq!(world.run_as(8, "XADD q999 6 f v").served.len(), 1);
+}
+
+/// Many pattern subscriptions limit how many keys one command may notify about, and how long a channel may be.
+#[test]
+fn many_pattern_subscriptions_limit_one_command() {
+    let mut world = World::new();
+    world.run_as(9, &format!("PSUBSCRIBE{}", numbered("*x*", 10_000)));
+    assert_too_long(
+        &mut world,
+        &format!("PUBLISH {} message", "c".repeat(100_000)),
+        "pattern subscriptions",
+    );
+    let many_keys = format!("MSET{}", numbered("key ", 2000));
+    assert_eq!(world.say(&many_keys), "Ok");
+    world.say("CONFIG SET notify-keyspace-events KEA");
+    assert_too_long(&mut world, &many_keys, "pattern subscriptions");
+    assert_eq!(world.run_as(8, "SET x1 v").messages.len(), 1);
+}
+
+/// A user's rules are limited, and so is the product of its patterns and the keys of one command.
+#[test]
+fn acl_rules_are_limited() {
+    let mut world = World::new();
+    assert_too_long(
+        &mut world,
+        &format!("ACL SETUSER resetchannels u{}", numbered("~k", 100_000)),
+        "too many rules",
+    );
+    let reply = world.say(&format!("ACL SETUSER resetchannels u{}", numbered("~k", 4097)));
+    assert!(reply.contains("'~k4096': A user may have at most 4096 rules"), "{reply}");
+    assert_eq!(
+        world.say(&format!("ACL SETUSER resetchannels u +@all{}", numbered("~k", 4096))),
+        "Ok"
+    );
+    let user = world.machine.users().get(b"u").expect("the user was created");
+    for (keys, expected) in [(100, Ok(())), (100_000, Err(Denied::TooMuchWork))] {
+        let argv = [vec![&b"DEL"[..]], vec![&b"k4095"[..]; keys]].concat();
+        let spec = resolve(&argv).expect("DEL is a command");
+        assert_eq!(user.check(&Asked::new(Group::Generic, spec, Some(true), &argv)), expected);
+    }
+}
+
+/// Short commands that take long are counted, so that the budget of a script or transaction ends a loop of them.
+#[test]
+fn hidden_loops_are_counted() {
+    let mut world = World::new();
+    world.say(&format!("RPUSH l x x{}", numbered("e", 20_000)));
+    world.say(&format!("RPUSH long {}", "e".repeat(2_000_000)));
+    for line in [
+        "LREM l 2 x",
+        "LINSERT long AFTER nosuch x",
+        "INCRBYFLOAT a 1e4900",
+        "HINCRBYFLOAT b f 1e4900",
+        "INCREX c BYFLOAT 1e4900",
+    ] {
+        let (reply, work) = measure(&mut world, line);
+        assert!(!reply.starts_with('-') && work > 100_000, "{line}: {reply:.40} after {work}");
+    }
+}
+
+/// Applies a transaction of `calls` without returning its reply, as a node does that is not the client's gateway.
+fn exec_on_another_node(world: &mut World, calls: &[(u8, Words)]) {
+    let mut batch = Vec::new();
+    push_transaction(&mut batch, CLIENT, NO_LIMIT, &[], calls);
+    world.deaf = true;
+    let parcel = world.parcel(&batch);
+    world.entry(&[parcel]);
+    world.deaf = false;
+}
+
+/// Repeats `commands` and an INCR `times` times in a transaction, on the gateway and on a second replica that was restored from a
+/// snapshot. Asserts that both end in the same state. Returns the reply and the number of INCRs that were applied.
+fn repeat_in_transaction(world: &mut World, commands: &[Words], times: usize) -> (String, usize) {
+    let mut replica = world.restored(1000);
+    let round = commands.iter().cloned().chain([words("INCR rounds")]);
+    let calls: Vec<_> =
+        round.cycle().take(times * (commands.len() + 1)).map(|command| (0, command)).collect();
+    let reply = world.exec(&[], &calls);
+    exec_on_another_node(&mut replica, &calls);
+    assert_eq!(world.machine.digest(), replica.machine.digest());
+    let rounds = world.read("GET rounds").parse().unwrap_or(0);
+    world.say("DEL rounds");
+    (reply, rounds)
+}
+
+fn eval(body: &str) -> Words {
+    vec![b"EVAL".to_vec(), body.into(), b"0".to_vec()]
+}
+
+/// Expensive reads use up their own budget. Only the gateway runs them, so the writes between them must all be applied.
+#[test]
+fn reads_of_a_transaction_never_stop_its_writes() {
+    // SCAN is charged for all hash slots, but returns at once in an empty database.
+    let mut world = World::new();
+    let mut replica = World::new();
+    let mut calls = vec![(1, words("SCAN 0")); 80_000];
+    calls.push((0, words("INCR rounds")));
+    let reply = world.exec(&[], &calls);
+    assert!(
+        reply.starts_with("[[0 []]")
+            && reply.contains("-ERR the reads of the transaction")
+            && reply.ends_with(" :1]"),
+        "{reply:.100}"
+    );
+    exec_on_another_node(&mut replica, &calls);
+    assert_eq!(world.machine.digest(), replica.machine.digest());
+}
+
+/// Every replica applies a transaction or rolls it back alike, although each runs short scripts in a different way.
+#[test]
+fn replicas_agree_on_the_work_of_a_transaction() {
+    let mut world = lua_world();
+    // After an error, the gateway's engine runs this script in the interpreter. The restored replica's engine does not.
+    let short = eval("return redis.call('GET', 'string')");
+    world.say("RPUSH string x");
+    world.run(0, std::slice::from_ref(&short));
+    world.say("DEL string");
+    let long = eval("redis.call('SELECT', 1) for i = 1, 1000 do redis.call('SCAN', 0) end");
+    let commands = [short, long];
+    assert_eq!(repeat_in_transaction(&mut world, &commands, 50).1, 50);
+    let (reply, rounds) = repeat_in_transaction(&mut world, &commands, 70);
+    assert!(reply.starts_with(USED_UP) && rounds == 0, "{rounds}");
+}
+
+/// Each script has its own budget, so the transaction must count the scripts that were stopped and the instructions of the others.
+#[test]
+fn a_transaction_counts_its_scripts() {
+    let mut world = lua_world();
+    let (reply, work) = measure(&mut world, "EVAL for\ti=1,1e6\tdo\tend 0");
+    assert!(reply == "Nil" && work >= 1_000_000, "{reply} after {work}");
+    let stopped = eval("redis.call('SELECT', 1) while true do redis.call('SCAN', 0) end");
+    let (reply, rounds) = repeat_in_transaction(&mut world, &[stopped], 100);
+    assert!(reply.starts_with(USED_UP) && rounds == 0, "{rounds}");
+}
+
+/// A transaction may do more work the more data it names.
+#[test]
+fn the_budget_of_a_transaction_grows_with_its_data() {
+    let rounds_with = |bytes: usize| {
+        let mut world = lua_world();
+        world.say(&format!("SETRANGE data {bytes} x"));
+        let long = eval("redis.call('SELECT', 1) for i = 1, 1000 do redis.call('SCAN', 0) end");
+        repeat_in_transaction(&mut world, &[long, words("STRLEN data")], 70).1
+    };
+    assert_eq!((rounds_with(1), rounds_with(20_000_000)), (0, 70));
+}
