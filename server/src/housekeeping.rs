@@ -85,6 +85,7 @@ impl<C: Clock> Shell<C> {
         }
         self.look_at_activity(now);
         self.scrub(now);
+        self.limit_replay_work();
         if now >= self.idle_looked + IDLE_LOOK {
             self.idle_looked = now;
             self.activity.set_wall(now, self.clock.wall_ms());

@@ -47,6 +47,7 @@ mod pubsub;
 mod reads;
 mod reclaim;
 mod refusal;
+mod replay_work;
 mod replies;
 mod restore;
 mod run;

@@ -39,6 +39,7 @@ use crate::pause::Pause;
 use crate::process::Process;
 use crate::reads::Rounds;
 use crate::refusal;
+use crate::replay_work::ReplayWork;
 use crate::replies::Replies;
 use crate::restore::Restore;
 use crate::run::Observer;
@@ -127,6 +128,7 @@ pub(crate) struct Shell<C> {
     pub(crate) shutdown_asked: bool,
     /// A client said BGSAVE, and no snapshot has begun since.
     pub(crate) save_asked: bool,
+    pub(crate) replay_work: ReplayWork,
     pub(crate) wishes: Wishes,
     pub(crate) eviction: Eviction,
     /// Where the state goes that is being written down.
@@ -200,6 +202,7 @@ impl<C: Clock> Shell<C> {
             known_leader: 0,
             shutdown_asked: false,
             save_asked: false,
+            replay_work: ReplayWork::default(),
             wishes: Wishes::default(),
             eviction: Eviction::default(),
             snapshot: None,
@@ -525,7 +528,12 @@ impl<C: Clock> Shell<C> {
             return; // it could not be read
         }
         match message {
-            Outlet::Apply { entries } => self.apply(&entries),
+            Outlet::Apply { entries } => {
+                let before = self.machine.work_instructions();
+                self.apply(&entries);
+                let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
+                self.replay_work.add(bytes, self.machine.work_instructions().wrapping_sub(before));
+            }
             Outlet::Restore { .. } => {} // see `receive`
             Outlet::Replayed => self.tell_restored(),
             Outlet::ReadIndex { round, index } => self.confirm_round(round, index),
@@ -688,13 +696,15 @@ impl<C: Clock> Shell<C> {
             self.leave_all();
         }
         self.closing = true;
+        self.replay_work.begin_shutdown(self.clock.monotonic());
         self.look_at_awaited(false);
         self.close_log();
     }
 
     /// Once nobody waits for an answer any more. Without a quorum that is when all were told that the outcome is unknown.
     pub(crate) fn close_log(&mut self) {
-        if self.closing && !self.log_closing && !self.batches.owes_answers() {
+        let may_close = self.closing && !self.log_closing && !self.batches.owes_answers();
+        if may_close && !self.awaits_last_snapshot() {
             self.log_closing = true;
             self.send(Intake::Shutdown);
         }

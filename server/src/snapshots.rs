@@ -47,6 +47,7 @@ pub(crate) async fn write<C: Clock>(shell: SharedShell<C>, begun: Rc<Notify>) {
                 continue;
             }
             let kept = shell.borrow().machine.frozen_bytes();
+            let strain = if shell.borrow().closing { 1.0 } else { strain }; // no client needs the pause
             match (took * REST).max(REST_MIN).mul_f64(1.0 - strain.min(1.0)) {
                 Duration::ZERO => yield_now().await,
                 rest => sleep(rest).await,
@@ -93,6 +94,7 @@ impl<C: Clock> Shell<C> {
         self.machine.limit_memory(self.config.apply_bytes_max());
         let index = self.machine.begin_snapshot();
         self.note_step(began);
+        self.replay_work.begin_snapshot(index, self.status.snapshot_index());
         self.dumps.note_snapshot(index, &self.machine);
         self.activity.saves.begin(self.machine.revision(), began);
         self.send(Intake::SnapshotBegun { index });

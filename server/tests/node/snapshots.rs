@@ -120,3 +120,51 @@ fn a_start_can_be_broken_off() {
     node.restart();
     assert_eq!(node.client().call(&["DBSIZE"]).expect("it serves"), Reply::Int(5000));
 }
+
+/// Runs a read-only script that costs about `seconds` by the work count. SCAN is charged for all hash slots, but it returns at once here.
+fn run_expensive_script(client: &mut Client, seconds: u32) {
+    let script =
+        "redis.call('SELECT', 1) for i = 1, 12000 * ARGV[1] do redis.call('SCAN', 0) end return 1";
+    let reply = client.call(&["EVAL_RO", script, "0", &seconds.to_string()]);
+    assert_eq!(reply.expect("the node serves"), Reply::Int(1));
+}
+
+fn index(node: &Node, field: &str) -> u64 {
+    node.info(field).and_then(|index| index.parse().ok()).expect("INFO reports the index")
+}
+
+/// A log of a few hundred bytes gets a snapshot if it is expensive to apply.
+#[test]
+fn an_expensive_log_makes_a_snapshot_due() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    for _ in 0..2 {
+        let before = index(&node, "raft_commit_index");
+        run_expensive_script(&mut client, 3);
+        wait_for("a snapshot covers the script", || {
+            (index(&node, "snapshot_index") > before).then_some(())
+        });
+    }
+}
+
+/// A shutdown takes a snapshot if that shortens the next start, and otherwise does not.
+#[test]
+fn clean_restart_does_not_run_old_scripts() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &[]);
+    assert_eq!(node.client().call(&["SET", "key", "value"]).expect("the node serves"), Reply::Ok);
+    for (seconds, has_snapshot) in [(0, false), (1, true)] {
+        run_expensive_script(&mut node.client(), seconds);
+        let script_index = index(&node, "raft_commit_index");
+        assert_eq!(index(&node, "snapshot_index"), 0);
+        node.signal("TERM");
+        assert_eq!(node.exit_code(), Some(0));
+        node.restart();
+        assert_eq!(
+            node.client().call(&["GET", "key"]).expect("the node serves"),
+            Reply::bulk(b"value")
+        );
+        assert_eq!(index(&node, "snapshot_index") >= script_index, has_snapshot);
+    }
+}
