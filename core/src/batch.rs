@@ -140,6 +140,7 @@ impl StateMachine {
             }
             self.keyspace.prefetch(Intent::Write, next.iter().filter_map(likely_key));
             for (request, position) in next.iter().zip(&mut positions) {
+                sink.running(Some(request));
                 let source = source(request, position);
                 let origin = Origin::of(request, rng.next(), wants, source);
                 let handled = self.request(request, origin, &mut argv, surroundings, sink);
@@ -149,6 +150,7 @@ impl StateMachine {
                 self.deliver(sink);
             }
         }
+        sink.running(None);
     }
 
     /// Tells what became of a request, if that is wanted, and delivers its messages.

@@ -23,6 +23,8 @@
 //!
 //! Decoding borrows, never allocates more than the input holds, and never panics. Tests: `tests/laws.rs`, `fuzz`.
 
+pub mod name;
+
 use alloc::vec::Vec;
 use core::fmt;
 

@@ -58,6 +58,8 @@ pub trait Sink {
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>);
     /// A batch begins to run, of any gateway.
     fn begins(&mut self) {}
+    /// A request of any gateway is about to run, or with `None`, a batch has ended.
+    fn running(&mut self, _request: Option<&Request<'_>>) {}
     /// A command of a wanted gateway has run. Its reply follows, or that of its transaction.
     fn ran(&mut self, _ran: &Ran<'_>) {}
     /// The reply that follows is that of a transaction.

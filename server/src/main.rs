@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::rc::Rc;
 
 use steadfast_server::adapters::{
-    ClientNet, Credentials, FileDisk, PeerNet, PidFile, SystemClock, SystemProcess, draw_entropy,
-    fit_open_files, learn_memory_limit, set_up_allocator,
+    ApplyTracker, ClientNet, Credentials, FileDisk, PeerNet, PidFile, SystemClock, SystemProcess,
+    draw_entropy, fit_open_files, learn_memory_limit, set_up_allocator, stop_signal,
 };
 use steadfast_server::cli::{Command, CommandLine, server_options, server_version};
 use steadfast_server::config::{Config, LogFormat, Started};
@@ -15,7 +15,6 @@ use steadfast_server::{
     metrics, migration, run,
 };
 use tokio::runtime::{Builder, LocalOptions};
-use tokio::signal::unix::{SignalKind, signal};
 
 const _: () = assert!(
     !steadfast_core::canary::POSSIBLE,
@@ -87,6 +86,8 @@ fn start(mut config: Config) -> Result<(), String> {
         runtime.spawn_local(container::bury_orphans());
     }
     let seed = draw_entropy();
+    let tracker = Rc::new(ApplyTracker::new(&config.dir));
+    let stop = stop_signal(config.dir.clone().into());
     let parts = Parts {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),
         peers: PeerNet::new(credentials, config.bind_source_addr),
@@ -94,26 +95,12 @@ fn start(mut config: Config) -> Result<(), String> {
         clock: SystemClock,
         process: Rc::new(SystemProcess),
         seed,
-        observer: Rc::new(()),
+        observer: tracker.clone(),
         placement: Placement::Threads,
         predecessor,
         questions,
     };
-    let ended = runtime.block_on(run(config, parts, asked_to_stop()));
+    let ended = runtime.block_on(run(config, parts, stop));
+    tracker.end_replay();
     ended.map_err(|error| error.to_string())
-}
-
-/// Resolves at SIGTERM or SIGINT.
-async fn asked_to_stop() {
-    let (Ok(mut term), Ok(mut interrupt)) =
-        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        biased; // either will do
-        _ = term.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    tracing::info!("asked to stop: finishing what is under way");
 }

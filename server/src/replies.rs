@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use steadfast_core::acl::{Changed, Denial};
 use steadfast_core::commands::{CommandSpec, Flags};
+use steadfast_core::entry::Request;
 use steadfast_core::error::ReplyError;
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::mark::{self, Mark};
@@ -22,6 +23,7 @@ use crate::blocking::{ENDS_WAITING, Waiting, begin_to_wait, end_waiting};
 use crate::client::Client;
 use crate::output_limit::OutputLimits;
 use crate::refusal;
+use crate::run::Observer;
 use crate::shell::{Executed, Owner, fill};
 use crate::tracking::{Mail, Own, Tracking};
 
@@ -49,6 +51,7 @@ pub(crate) struct Replies<'a, C> {
     pub(crate) last_client: Option<&'a Rc<Client>>,
     pub(crate) limits: OutputLimits,
     pub(crate) clock: &'a C,
+    pub(crate) observer: &'a dyn Observer,
     pub(crate) activity: &'a mut Activity,
     /// Counts those who are told that nobody knows.
     pub(crate) unknown: &'a mut u64,
@@ -134,6 +137,10 @@ impl<C: Clock> Sink for Replies<'_, C> {
         self.now = self.clock.monotonic();
         self.began = self.now;
         self.first.get_or_insert(self.now);
+    }
+
+    fn running(&mut self, request: Option<&Request<'_>>) {
+        self.observer.running(request);
     }
 
     fn ran(&mut self, ran: &Ran<'_>) {

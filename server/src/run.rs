@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use steadfast_core::entry::Request;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::driver::{self, OpenError, Writer};
 use steadfast_replication::gateway::{CHANNEL_MESSAGES_MAX, Outlet, Status};
@@ -47,7 +48,7 @@ pub struct Parts<N, P, D, C> {
     /// All randomness of this start: cluster id, hash key and election jitter are drawn from it, and the storage id unless the
     /// disk draws one.
     pub seed: u64,
-    /// Sees what is applied. The product uses `()`.
+    /// Sees what is applied: `adapters::ApplyTracker` in the product, the checkers in the simulator.
     pub observer: Rc<dyn Observer>,
     /// Where the loops run.
     pub placement: Placement,
@@ -72,6 +73,12 @@ pub enum Placement {
 pub trait Observer {
     /// The data directory was opened, and this start's incarnation drawn.
     fn opened(&self, _incarnation: u64) {}
+    /// The entry at `index` is about to be applied.
+    fn applying(&self, _index: u64) {}
+    /// The next request of the entry is about to run, or with `None`, a batch has ended.
+    fn running(&self, _request: Option<&Request<'_>>) {}
+    /// The log has been replayed, and the node serves clients from now on.
+    fn serving(&self) {}
     /// An entry was applied.
     fn applied(&self, _index: u64, _term: u64, _payload: &[u8], _machine: &StateMachine) {}
     /// A snapshot replaced the state.
@@ -237,7 +244,7 @@ fn place<D: Disk, F: Future<Output = ()> + 'static>(
 }
 
 /// A thread with an event loop of its own that runs one future to its end.
-fn thread<F: Future<Output = ()>>(
+pub(crate) fn thread<F: Future<Output = ()>>(
     name: &str,
     work: impl FnOnce() -> F + Send + 'static,
 ) -> Result<(), RunError> {

@@ -565,6 +565,7 @@ impl<C: Clock> Shell<C> {
             last_client: None,
             limits: self.config.output_limits,
             clock: &self.clock,
+            observer: &*self.observer,
             activity: &mut self.activity,
             unknown: &mut self.figures.unknown,
             now,
@@ -578,6 +579,7 @@ impl<C: Clock> Shell<C> {
             own: Own::default(),
         };
         for entry in entries {
+            self.observer.applying(entry.index);
             replies.index = entry.index;
             let (began, expired) = (replies.now, self.machine.expired());
             replies.first = None;
@@ -624,6 +626,7 @@ impl<C: Clock> Shell<C> {
         let own = own.filter(|gateway| gateway.incarnation == self.origin.incarnation);
         if own.is_some() && !self.serving {
             self.serving = true;
+            self.observer.serving();
             self.greet_early();
             let differing = self.config.differing(self.machine.settings());
             let users = self.config.differing_users(self.machine.users());

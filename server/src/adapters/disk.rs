@@ -202,7 +202,7 @@ impl ports::Disk for FileDisk {
         let mut names = Vec::new();
         for entry in directory {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if ![".", "..", LOCK].contains(&&*name) {
+            if ![".", "..", LOCK, super::apply_tracker::FILE_NAME].contains(&&*name) {
                 names.push(name);
             }
         }

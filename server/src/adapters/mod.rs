@@ -1,6 +1,7 @@
 //! The ports of `replication` on the real outside: files, TCP by tokio, the system's clocks.
 
 mod allocator;
+mod apply_tracker;
 mod client_certificates;
 mod clients;
 mod clock;
@@ -16,8 +17,10 @@ mod process;
 mod readers;
 mod tls;
 mod unix_socket;
+mod watchdog;
 
 pub use allocator::set_up_allocator;
+pub use apply_tracker::ApplyTracker;
 pub use clients::ClientNet;
 pub use clock::SystemClock;
 pub use credentials::Credentials;
@@ -28,3 +31,4 @@ pub(crate) use net::TokioNet;
 pub use pid_file::PidFile;
 pub use process::SystemProcess;
 pub use tls::PeerNet;
+pub use watchdog::stop_signal;

@@ -30,6 +30,7 @@ mod restore;
 mod settings;
 mod snapshots;
 mod started_as_redis;
+mod stuck_entries;
 mod three_nodes;
 mod tls;
 mod tls_clients;

@@ -1,0 +1,27 @@
+//! The command name of a request in a form of fixed size, which takes only a few instructions to copy for every request.
+
+use super::{Body, Request};
+
+/// The size of an encoded name: a length of four bytes and the longest command name.
+pub const ENCODED_BYTES: usize = 24;
+
+/// Encodes the command name of `request`. The bytes after the name are arbitrary.
+#[inline]
+pub fn encode(request: &Request<'_>) -> [u8; ENCODED_BYTES] {
+    let arguments: &[u8] = match &request.body {
+        Body::Command(call) => call.arguments.rest,
+        Body::Transaction(_) => b"\x04\0\0\0EXEC",
+        Body::Unblock { .. } => b"\x0e\0\0\0CLIENT UNBLOCK",
+    };
+    arguments.first_chunk().copied().unwrap_or_else(|| {
+        let mut padded = [0; ENCODED_BYTES];
+        padded[..arguments.len()].copy_from_slice(arguments);
+        padded
+    })
+}
+
+/// Returns the name in the result of [`encode`], as the client has spelled it.
+pub fn decode(encoded: &[u8; ENCODED_BYTES]) -> &[u8] {
+    let [a, b, c, d, name @ ..] = encoded;
+    name.get(..u32::from_le_bytes([*a, *b, *c, *d]) as usize).unwrap_or(name)
+}

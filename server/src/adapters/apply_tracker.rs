@@ -1,0 +1,248 @@
+//! Records which request the event loop is applying, so that it can be named when the event loop is stuck or the process has died.
+//!
+//! The record is a few atomic words, which the watchdog thread reads. While the log is replayed, the words are in a memory-mapped file in
+//! the data directory. The kernel keeps that file's page when the process is killed, so the next start finds the last request.
+#![allow(unsafe_code)] // maps a file: docs/decisions/2026-12-26-naming-a-stuck-entry.md
+
+use std::cell::Cell;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fmt, ptr};
+
+use rustix::mm::{MapFlags, ProtFlags, mmap};
+use steadfast_core::acl::DEFAULT;
+use steadfast_core::entry::{By, Request, name};
+use steadfast_core::machine::StateMachine;
+
+use crate::run::Observer;
+
+/// The name of the mapped file. It exists only during a replay, and after the process has died in one.
+pub(super) const FILE_NAME: &str = "replay-position";
+/// The file is mapped only on a disk with this much free space: on a full copy-on-write file system, a store to it would raise SIGBUS.
+const FREE_BYTES_MIN: u64 = 4 << 20;
+/// Longer user names are truncated.
+const USER_BYTES_MAX: usize = 64;
+
+/// Positions of the words in a record. An index of 0 means that no entry is being applied. A request number or user length of 0 means
+/// none. The file has the same layout, with each word in little-endian order.
+const INDEX: usize = 0;
+const REQUEST: usize = 1;
+const USER_LENGTH: usize = 2;
+const COMMAND: usize = 3;
+const USER: usize = COMMAND + name::ENCODED_BYTES / 8;
+const WORDS: usize = USER + USER_BYTES_MAX / 8;
+
+#[repr(transparent)]
+struct Record([AtomicU64; WORDS]);
+
+/// The record during the replay, and afterwards. A process runs only one node.
+static IN_FILE: OnceLock<&Record> = OnceLock::new();
+static IN_MEMORY: Record = Record([const { AtomicU64::new(0) }; WORDS]);
+
+impl Record {
+    /// Creates an empty record in a new file. The mapping lasts until the process ends.
+    fn create(dir: &Path) -> io::Result<&'static Self> {
+        let disk = rustix::fs::statvfs(dir)?;
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let mut file =
+            OpenOptions::new().read(true).write(true).create_new(true).open(dir.join(FILE_NAME))?;
+        file.write_all(&[0; 8 * WORDS])?;
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        // SAFETY: the kernel chooses an unused, page-aligned address, and the mapping is never removed. The file is new and long enough,
+        // and the directory's lock keeps other nodes from changing it. Any bytes are valid as atomic integers.
+        let record = unsafe {
+            let address = mmap(ptr::null_mut(), 8 * WORDS, access, MapFlags::SHARED, &file, 0)?;
+            &*address.cast::<Self>()
+        };
+        Ok(record)
+    }
+
+    #[inline]
+    fn set(&self, word: usize, value: u64) {
+        self.0[word].store(value.to_le(), Ordering::Release);
+    }
+
+    #[inline]
+    fn set_bytes(&self, first_word: usize, bytes: &[u8]) {
+        for (word, bytes) in (first_word..).zip(bytes.as_chunks().0) {
+            self.set(word, u64::from_le_bytes(*bytes));
+        }
+    }
+
+    #[inline(never)]
+    fn set_user(&self, user: &[u8]) {
+        let (mut padded, length) = ([0; USER_BYTES_MAX], user.len().min(USER_BYTES_MAX));
+        padded[..length].copy_from_slice(&user[..length]);
+        self.set_bytes(USER, &padded);
+        self.set(USER_LENGTH, length as u64);
+    }
+
+    fn position(&self) -> Option<Position> {
+        let words = self.0.iter().map(|word| u64::from_le(word.load(Ordering::Acquire)));
+        Position::decode(&words.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
+    }
+}
+
+/// An entry that is being applied, and the request in it.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Position {
+    pub(super) index: u64,
+    /// `None` between the requests of an entry.
+    request: Option<RunningRequest>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct RunningRequest {
+    /// Counted from 1 over all batches of the entry, as `steadfast recover --skip` expects it.
+    number: u64,
+    command: Vec<u8>,
+    user: Vec<u8>,
+}
+
+impl Position {
+    /// The current position of this process's event loop, or `None` if it is not applying an entry.
+    pub(super) fn current() -> Option<Self> {
+        IN_FILE.get().and_then(|record| record.position()).or_else(|| IN_MEMORY.position())
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let from = |word: usize| bytes.get(8 * word..);
+        let number = |word| Some(u64::from_le_bytes(*from(word)?.first_chunk()?));
+        let user = from(USER)?.get(..usize::try_from(number(USER_LENGTH)?).ok()?)?;
+        let request = RunningRequest {
+            number: number(REQUEST)?,
+            command: name::decode(from(COMMAND)?.first_chunk()?).to_ascii_uppercase(),
+            user: if user.is_empty() { DEFAULT } else { user }.to_vec(),
+        };
+        let index = number(INDEX).filter(|index| *index > 0)?;
+        Some(Self { index, request: Some(request).filter(|request| request.number > 0) })
+    }
+
+    /// Tells an operator how to drop this request from the data directory `dir`, and what that loses.
+    pub(super) fn how_to_skip(&self, dir: &Path) -> String {
+        let (target, lost) = match &self.request {
+            Some(request) => (
+                format!("{}:{}", self.index, request.number),
+                "this request, which may have been acknowledged",
+            ),
+            None => (
+                self.index.to_string(),
+                "all requests of this entry, which may have been acknowledged",
+            ),
+        };
+        format!(
+            "stop the node and run `steadfast recover --dir {} --output NEW_DIR --skip {target} --accept-loss`. That writes a new data \
+             directory without {lost}.",
+            dir.display()
+        )
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "log entry {}", self.index)?;
+        let Some(RunningRequest { number, command, user }) = &self.request else { return Ok(()) };
+        write!(f, " (request {number}, command {}, ", command.escape_ascii())?;
+        if user == By::NODE_ITSELF.user {
+            f.write_str("sent by the node itself)")
+        } else {
+            write!(f, "user {})", user.escape_ascii())
+        }
+    }
+}
+
+/// The product's [`Observer`]. It keeps the record up to date, and reports the record that a previous process has left.
+pub struct ApplyTracker {
+    dir: PathBuf,
+    record: Cell<&'static Record>,
+    /// The number of requests of the current entry that have begun.
+    requests: Cell<u64>,
+    /// The entry at which the previous process died, until this process has applied it.
+    died_at: Cell<Option<u64>>,
+}
+
+impl ApplyTracker {
+    /// A tracker for the node in the data directory `dir`.
+    pub fn new(dir: &str) -> Self {
+        Self {
+            dir: dir.into(),
+            record: Cell::new(&IN_MEMORY),
+            requests: Cell::new(0),
+            died_at: Cell::new(None),
+        }
+    }
+
+    /// Stops recording to the file and removes it, unless an entry was left unfinished.
+    pub fn end_replay(&self) {
+        let record = self.record.replace(&IN_MEMORY);
+        if !ptr::eq(record, &raw const IN_MEMORY) && record.position().is_none() {
+            self.remove_file();
+        }
+    }
+
+    fn remove_file(&self) {
+        let _ = fs::remove_file(self.dir.join(FILE_NAME)); // a file that stays makes `Record::create` fail, which is logged
+    }
+}
+
+impl Observer for ApplyTracker {
+    fn opened(&self, _incarnation: u64) {
+        if let Some(position) =
+            fs::read(self.dir.join(FILE_NAME)).ok().and_then(|bytes| Position::decode(&bytes))
+        {
+            tracing::warn!(
+                "the previous start ended while replaying {position}. If the node was just stopped or killed at that moment, nothing is \
+                 wrong and nothing was lost: do nothing, the entry is replayed now. Act only if every start fails at this same entry. \
+                 If the node runs out of memory, give it more first. As a last resort, {}",
+                position.how_to_skip(&self.dir)
+            );
+            self.died_at.set(Some(position.index));
+        }
+        self.remove_file();
+        match Record::create(&self.dir) {
+            Ok(record) => self.record.set(IN_FILE.get_or_init(|| record)),
+            Err(error) => {
+                self.remove_file();
+                tracing::warn!(
+                    "cannot create {}: {error}. The node starts anyway, but if it dies while replaying the log, the next start can't name \
+                     the entry.",
+                    self.dir.join(FILE_NAME).display()
+                );
+            }
+        }
+    }
+
+    fn applying(&self, index: u64) {
+        self.requests.set(0);
+        self.record.get().set(INDEX, index);
+    }
+
+    fn running(&self, request: Option<&Request<'_>>) {
+        let record = self.record.get();
+        let Some(request) = request else { return record.set(REQUEST, 0) };
+        self.requests.set(self.requests.get() + 1);
+        record.set(REQUEST, self.requests.get());
+        record.set_bytes(COMMAND, &name::encode(request));
+        match &request.by {
+            None => record.set(USER_LENGTH, 0),
+            Some(by) => record.set_user(by.user),
+        }
+    }
+
+    fn applied(&self, index: u64, _term: u64, _payload: &[u8], _machine: &StateMachine) {
+        self.record.get().set(INDEX, 0);
+        if let Some(died_at) = self.died_at.get().filter(|died_at| *died_at <= index) {
+            self.died_at.set(None);
+            tracing::warn!("the replay got past log entry {died_at} this time: do not skip it");
+        }
+    }
+
+    fn serving(&self) {
+        self.end_replay();
+    }
+}
