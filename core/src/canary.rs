@@ -282,6 +282,8 @@ pub enum Canary {
     DeletesNeedRoom,
     /// A command whose reply a snapshot took the place of is answered as not applied.
     LostReplyRefused,
+    /// A node that knows that its state has diverged still accepts commands.
+    DivergedNodeServes,
     /// Subscribers go on listening after a snapshot took the place of messages.
     SubscribersKept,
     /// Half a command of a connection that ended stays in the buffer that the next one gets.

@@ -83,6 +83,9 @@ marks! {
     NodeRejoined Designed "node-rejoined" "A node that had lost its log has it back, and votes again.";
     RotFound Designed "rot-found" "What lies on a disk was read again, and some of it had rotted.";
     StatesCompared Common "states-compared" "A node found that most voters have the same state as it.";
+    StateDiverged Designed "state-diverged" "A node found that its state had diverged, and stopped serving.";
+    LeaderStateChosen Designed "leader-state-chosen" "No state had a majority, so the leader's state won.";
+    StateRepaired Designed "state-repaired" "A diverged node replaced its state and served again.";
     StateScrubbed Common "state-scrubbed" "All that a node holds in memory was read again.";
     LevelRaised Designed "level-raised" "All members run a release that knows a later semantics level, and it began.";
     RemovedNodeTold Designed "removed-node-told" "A node learned that it is no member any more, and ended.";

@@ -1,14 +1,13 @@
 //! Checkpoints: at every so many entries, and every so often by log time, each node tells its peers the digest of its state, and compares
 //! theirs with its own.
 //!
-//! Equal applied index means equal state, on every replica. A node whose state is not what most voters have takes itself out of service:
-//! whichever of its answers depend on what differs would be wrong. Where as many say one thing as the other, nobody can tell who is right;
-//! the node says so and goes on, and the next voter to come to that index decides.
+//! Equal applied index means equal state, on every replica. A node whose digest differs from that of a majority of the voters has diverged
+//! (`node/repair.rs`). If every voter has reported and no digest has a majority, the leader's wins. Until then the index is disputed.
 //!
 //! Nothing is promised by a checkpoint: those that get lost are made up for by the next ones, and the last is told again. Who is told of an
 //! index at which its own state is another answers with its own, so that a node that is behind hears of it, too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::stamp::UnixMillis;
 
@@ -36,42 +35,111 @@ pub const fn is_checkpoint(index: u64, before: UnixMillis, after: UnixMillis) ->
         || before.0 / CHECKPOINT_EVERY_MS != after.0 / CHECKPOINT_EVERY_MS
 }
 
-/// What is known of an index.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Finding {
-    /// Nothing yet, or nothing against this node.
-    Open,
-    /// Most voters, and this node, have the same state.
-    Checked,
-    /// These have another one. They are not enough to say who is right.
-    Disputed(Vec<u64>),
-    /// Most voters have another one, which is the same for all of these.
-    Outvoted(Vec<u64>),
+/// A message about the state of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StateReport {
+    /// The sender's digest at an index, except in a report of the kind `Diverged`.
+    pub checkpoint: Checkpoint,
+    /// Why the report was sent.
+    pub kind: ReportKind,
 }
 
-/// See the file's head.
+/// Why a node sends a `StateReport`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReportKind {
+    /// The sender has reached the checkpoint, or answers another report.
+    Digest,
+    /// The sender has no verdict on the checkpoint yet, and asks for the receiver's digest.
+    Query,
+    /// The sender leads, and its digest has won at the checkpoint.
+    Decision {
+        /// The sender's term.
+        term: u64,
+    },
+    /// The sender has diverged and withdraws its digests. The checkpoint holds the digest that won against it.
+    Diverged {
+        /// The lowest index of a snapshot that can replace the sender's state; 0 if the sender needs none at the moment.
+        snapshot_from: u64,
+    },
+}
+
+/// The result of comparing the digests at an index.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// Too few voters have reported, and none of them contradicts this node.
+    Open,
+    /// A majority of the voters has this node's digest.
+    Agreed,
+    /// A majority of the voters has this other digest.
+    Diverged(u128),
+    /// These voters contradict this node, and other voters have not reported yet.
+    Disputed(Vec<u64>),
+    /// Every voter has reported and no digest has a majority. These voters contradict this node.
+    NoMajority(Vec<u64>),
+}
+
+/// A difference between this node and some voters that has no verdict yet.
+#[derive(Debug)]
+pub(crate) struct Dispute {
+    /// The first index at which the digests were seen to differ.
+    pub(crate) index: u64,
+    /// The tick at which that was seen.
+    pub(crate) since: u64,
+    /// The voters that contradict this node.
+    pub(crate) voters: BTreeSet<u64>,
+}
+
+/// The recent digests of this node and of its peers.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
     own: BTreeMap<u64, u128>,
     /// What peers said of an index that is not checked yet.
     told: BTreeMap<u64, BTreeMap<u64, u128>>,
-    /// The highest index at which most voters had the same state.
+    /// The highest index at which this node's digest won.
     checked: u64,
-    /// The last disputed index that people were told of.
-    disputed: Option<u64>,
+    /// Outlasts a broken link: otherwise a partition would let both sides serve again.
+    dispute: Option<Dispute>,
 }
 
 impl Checkpoints {
-    /// The highest index at which this node and most voters had the same state; 0 if there was none since its start.
+    /// The highest index at which this node's digest won; 0 if there was none since its start.
     pub(crate) const fn checked(&self) -> u64 {
         self.checked
     }
 
-    /// Whether people should be told that an index is disputed: not of each, when everything differs from now on.
-    pub(crate) fn is_news(&mut self, index: u64) -> bool {
-        let again = self.disputed.is_none_or(|last| index >= last + KEPT as u64);
-        self.disputed = if again { Some(index) } else { self.disputed };
-        again
+    /// The open dispute, if there is one.
+    pub(crate) const fn dispute(&self) -> Option<&Dispute> {
+        self.dispute.as_ref()
+    }
+
+    /// Records that these voters contradict this node at `index`.
+    pub(crate) fn add_dispute(&mut self, index: u64, voters: &[u64], tick: u64) {
+        let new = || Dispute { index, since: tick, voters: BTreeSet::new() };
+        self.dispute.get_or_insert_with(new).voters.extend(voters);
+    }
+
+    /// Records that this node's digest has won at `index`.
+    pub(crate) fn confirm(&mut self, index: u64) {
+        self.checked = self.checked.max(index);
+        self.told.remove(&index);
+        self.dispute.take_if(|dispute| dispute.index <= index);
+    }
+
+    /// Drops the digests of a peer that has diverged. It no longer contradicts this node.
+    pub(crate) fn withdraw(&mut self, peer: u64) {
+        self.forget(peer);
+        self.dispute.take_if(|dispute| dispute.voters.remove(&peer) && dispute.voters.is_empty());
+    }
+
+    /// Drops the digests of this node, whose state is being replaced.
+    pub(crate) fn withdraw_own(&mut self) {
+        self.own.clear();
+        self.dispute = None;
+    }
+
+    /// This node's digest at `index`, if it is still remembered.
+    pub(crate) fn own_at(&self, index: u64) -> Option<Checkpoint> {
+        self.own.get(&index).map(|digest| Checkpoint { index, digest: *digest })
     }
 
     /// The own state at the last index at which it was to be compared.
@@ -105,35 +173,35 @@ impl Checkpoints {
         self.told.values_mut().for_each(|told| told.retain(|other, _| *other != peer));
     }
 
-    /// Looks at an index. `is_most` tells whether these nodes are a quorum.
+    /// Compares the digests at `index`. `voters` are those whose report is expected; `is_quorum` says whether some nodes are a majority.
+    /// An index that is not above the checked one says nothing about the present state.
     pub(crate) fn judge(
-        &mut self,
+        &self,
         own_id: u64,
         index: u64,
-        is_most: impl Fn(&[u64]) -> bool,
+        voters: &[u64],
+        is_quorum: impl Fn(&[u64]) -> bool,
     ) -> Finding {
-        let (Some(own), Some(told)) = (self.own.get(&index), self.told.get(&index)) else {
+        let Some(own) = self.own.get(&index).filter(|_| index > self.checked) else {
             return Finding::Open;
         };
-        let who_says = |digest: u128| {
-            let say_so = told.iter().filter(move |(_, said)| **said == digest);
-            say_so.map(|(peer, _)| *peer).collect::<Vec<_>>()
+        let digest_of =
+            |id: &u64| if *id == own_id { Some(own) } else { self.told.get(&index)?.get(id) };
+        let has_majority = |digest: &&u128| {
+            let holders = voters.iter().filter(|id| digest_of(id) == Some(*digest));
+            is_quorum(&holders.copied().collect::<Vec<_>>())
         };
-        let mut same = who_says(*own);
-        same.push(own_id);
-        let others: Vec<Vec<u64>> =
-            told.values().filter(|said| *said != own).map(|said| who_says(*said)).collect();
-        if let Some(most) = others.iter().find(|peers| is_most(peers)) {
-            return Finding::Outvoted(most.clone());
+        if let Some(winner) = voters.iter().filter_map(digest_of).find(has_majority) {
+            return if winner == own { Finding::Agreed } else { Finding::Diverged(*winner) };
         }
-        if is_most(&same) {
-            self.checked = self.checked.max(index);
-            self.told.remove(&index);
-            return Finding::Checked;
-        }
-        match others.into_iter().next() {
-            Some(peers) => Finding::Disputed(peers),
-            None => Finding::Open,
+        let differs = |id: &u64| digest_of(id).is_some_and(|digest| digest != own);
+        let opponents: Vec<u64> = voters.iter().copied().filter(differs).collect();
+        if voters.iter().all(|id| digest_of(id).is_some()) {
+            Finding::NoMajority(opponents)
+        } else if opponents.is_empty() {
+            Finding::Open
+        } else {
+            Finding::Disputed(opponents)
         }
     }
 }
@@ -146,6 +214,8 @@ mod tests {
         Checkpoint { index, digest }
     }
 
+    const VOTERS: [u64; 3] = [1, 2, 3];
+
     /// Two of the voters 1 to 3; node 4 learns.
     fn is_most(nodes: &[u64]) -> bool {
         nodes.iter().filter(|id| **id <= 3).count() >= 2
@@ -157,20 +227,36 @@ mod tests {
         checkpoints.reach(at(64, own));
         let findings = told.iter().map(|(peer, digest)| {
             checkpoints.hear(*peer, at(64, *digest));
-            checkpoints.judge(1, 64, is_most)
+            checkpoints.judge(1, 64, &VOTERS, is_most)
         });
         findings.collect()
     }
 
     #[test]
     fn most_decide() {
-        use Finding::{Checked, Disputed, Open, Outvoted};
-        assert_eq!(findings(7, &[(2, 7)]), [Checked]);
-        assert_eq!(findings(7, &[(2, 8), (3, 8)]), [Disputed(vec![2]), Outvoted(vec![2, 3])]);
-        assert_eq!(findings(7, &[(2, 8), (3, 7)]), [Disputed(vec![2]), Checked]);
-        assert_eq!(findings(7, &[(2, 8), (3, 9)]), [Disputed(vec![2]), Disputed(vec![2])]);
+        use Finding::{Agreed, Disputed, Diverged, NoMajority, Open};
+        assert_eq!(findings(7, &[(2, 7)]), [Agreed]);
+        assert_eq!(findings(7, &[(2, 8), (3, 8)]), [Disputed(vec![2]), Diverged(8)]);
+        assert_eq!(findings(7, &[(2, 8), (3, 7)]), [Disputed(vec![2]), Agreed]);
+        assert_eq!(findings(7, &[(2, 8), (3, 9)]), [Disputed(vec![2]), NoMajority(vec![2, 3])]);
         assert_eq!(findings(7, &[(4, 7)]), [Open], "who learns is no voter");
-        assert_eq!(findings(7, &[(4, 8), (2, 8)]), [Disputed(vec![4]), Disputed(vec![2, 4])]);
+        assert_eq!(findings(7, &[(4, 8), (2, 8)]), [Open, Disputed(vec![2])]);
+    }
+
+    /// A dispute ends with a verdict or when all opponents have withdrawn, not when a link breaks.
+    #[test]
+    fn a_dispute_outlasts_a_broken_link() {
+        let mut checkpoints = Checkpoints::default();
+        checkpoints.add_dispute(64, &[2, 3], 0);
+        checkpoints.forget(2);
+        checkpoints.confirm(63);
+        checkpoints.withdraw(3);
+        assert!(checkpoints.dispute().is_some());
+        checkpoints.withdraw(2);
+        assert!(checkpoints.dispute().is_none());
+        checkpoints.add_dispute(64, &[2], 0);
+        checkpoints.confirm(128);
+        assert!(checkpoints.dispute().is_none());
     }
 
     /// What was said of an index counts when this node comes to it, however late.
@@ -179,9 +265,9 @@ mod tests {
         let mut checkpoints = Checkpoints::default();
         assert_eq!(checkpoints.hear(2, at(64, 8)), None);
         assert_eq!(checkpoints.hear(3, at(64, 8)), None);
-        assert_eq!(checkpoints.judge(1, 64, is_most), Finding::Open);
+        assert_eq!(checkpoints.judge(1, 64, &VOTERS, is_most), Finding::Open);
         checkpoints.reach(at(64, 7));
-        assert_eq!(checkpoints.judge(1, 64, is_most), Finding::Outvoted(vec![2, 3]));
+        assert_eq!(checkpoints.judge(1, 64, &VOTERS, is_most), Finding::Diverged(8));
     }
 
     /// Who differs hears of it, once: answers are not answered for ever.
@@ -210,7 +296,7 @@ mod tests {
         }
         checkpoints.forget(3);
         checkpoints.reach(at(64, 7));
-        assert_eq!(checkpoints.judge(1, 64, is_most), Finding::Disputed(vec![2]));
+        assert_eq!(checkpoints.judge(1, 64, &VOTERS, is_most), Finding::Disputed(vec![2]));
     }
 
     /// Entries that come slowly are compared at the first of each period, whatever their number.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::checkpoints::Checkpoint;
+pub use crate::checkpoints::{ReportKind, StateReport};
 use crate::gateway::Committed;
 use crate::node::Change;
 pub use crate::rejoin::{Known, RejoinWord};
@@ -66,13 +67,15 @@ pub enum Input {
     },
     /// The state machine has this digest at that index.
     Checkpoint(Checkpoint),
-    /// A peer's has.
-    PeerCheckpoint {
+    /// A peer reports on its state.
+    PeerState {
         /// The peer.
         from: u64,
-        /// Its state.
-        checkpoint: Checkpoint,
+        /// The report.
+        report: StateReport,
     },
+    /// The result of `Output::ReplaceSnapshots`: the snapshot that the state machine loads now, or none if the disk had no room.
+    SnapshotsReplaced(Option<SnapshotMeta>),
     /// A peer's release knows semantics levels up to this one.
     PeerLevel {
         /// The peer.
@@ -277,9 +280,18 @@ pub enum Output {
     Tell {
         /// The peer.
         to: u64,
-        /// The state.
-        checkpoint: Checkpoint,
+        /// The report.
+        report: StateReport,
     },
+    /// Make a received snapshot the only one on disk and keep the log; hand it to the state machine, and report `SnapshotsReplaced`.
+    ReplaceSnapshots {
+        /// The snapshot.
+        meta: SnapshotMeta,
+        /// The number under which the log has its state.
+        received: u64,
+    },
+    /// The state machine has been sent all entries after the snapshot of a repair: have it report `Restored`.
+    Replayed,
     /// Ask all peers: this node has lost its log.
     AskRejoin,
     /// Answer one that has.
@@ -293,8 +305,8 @@ pub enum Output {
     Rejoined,
     /// The log lacks what this node has confirmed: it must stop. A sentence for people, up to what to do.
     LogLost(String),
-    /// Most voters have another state than this node, which must stop and never start again from what it has. A sentence for people.
-    Outvoted(String),
+    /// The state has diverged too often: store `Node::lost_to`, then stop with this message.
+    RepeatedDivergence(String),
     /// The node must stop. A sentence for people.
     Fatal(String),
 }

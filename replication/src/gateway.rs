@@ -161,14 +161,14 @@ pub enum Outlet {
         /// The entries. An empty payload is raft's own and only moves the applied index.
         entries: Vec<Committed>,
     },
-    /// The state of a snapshot replaces the own one (a start, or an install from the leader).
+    /// The state of a snapshot replaces the own one (a start, an install from the leader, or a repair, which may lower the index).
     Restore {
         /// Index of the state.
         index: u64,
         /// The snapshot's bytes, verified, in order. The last of them are missing if they can't be read any more.
         pieces: mpsc::Receiver<Bytes>,
     },
-    /// All that raft takes for applied from the start has been handed over: answer `Intake::Restored`, as after `Restore`.
+    /// The log was replayed, at a start or after a repair: answer `Intake::Restored`, as after `Restore`.
     Replayed,
     /// Answer to `Intake::Read`: the state at `index` or later may answer the reads of the round.
     ReadIndex {
@@ -225,6 +225,18 @@ pub enum Role {
     Learner = 3,
 }
 
+/// Whether the state of a node may be served to clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum StateHealth {
+    /// Nothing speaks against the state.
+    Healthy = 0,
+    /// A voter has a different state, and too few voters have reported to tell which one is right. The node does not serve.
+    Disputed = 1,
+    /// Another state has won. The node does not serve until its state is replaced.
+    Diverged = 2,
+}
+
 /// Figures that replication publishes for the event loop. Plain atomics: each stands for itself, but for the lease and the commit index
 /// (see `lease_index`).
 #[derive(Debug, Default)]
@@ -239,6 +251,9 @@ pub struct Status {
     log_bytes: AtomicU64,
     last_save_ms: AtomicU64,
     checked_index: AtomicU64,
+    state_health: AtomicU8,
+    divergences: AtomicU64,
+    repairs: AtomicU64,
     synced_index: AtomicU64,
     saving: AtomicBool,
     /// Log time minus the local monotonic clock, in milliseconds: with it any thread can tell log time without a message.
@@ -293,6 +308,10 @@ impl Status {
         last_save_ms, set_last_save_ms;
         /// The highest index at which this node and most voters had the same state; 0 if they have not compared since this start.
         checked_index, set_checked_index;
+        /// How often the state of this node was found to have diverged, since this start.
+        divergences, set_divergences;
+        /// How often a diverged state was replaced, since this start.
+        repairs, set_repairs;
         /// Up to here the log was synced because somebody asked for it (`Intake::Sync`).
         synced_index, set_synced_index;
     }
@@ -335,6 +354,20 @@ impl Status {
     /// Publishes the role.
     pub fn set_role(&self, role: Role) {
         self.role.store(role as u8, Ordering::Release);
+    }
+
+    /// Whether the state of this node may be served.
+    pub fn state_health(&self) -> StateHealth {
+        match self.state_health.load(Ordering::Acquire) {
+            0 => StateHealth::Healthy,
+            1 => StateHealth::Disputed,
+            _ => StateHealth::Diverged,
+        }
+    }
+
+    /// Publishes whether the state of this node may be served.
+    pub(crate) fn set_state_health(&self, health: StateHealth) {
+        self.state_health.store(health as u8, Ordering::Release);
     }
 
     /// Whether this node alone is the quorum: then applied state is linearizable without a read index.

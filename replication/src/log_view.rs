@@ -126,6 +126,16 @@ impl LogView {
         self.entries.iter().skip(index.saturating_sub(self.base_index + 1) as usize)
     }
 
+    /// The entries in memory from `first` to `last`, up to `bytes_max` but at least one.
+    pub(crate) fn held_entries(&self, first: u64, last: u64, bytes_max: u64) -> Vec<Entry> {
+        that_fit(self.from(first).take_while(|entry| entry.index <= last), bytes_max)
+    }
+
+    /// The entries from `first` on that only the disk holds; none if the disk no longer holds `first`.
+    pub(crate) fn range_on_disk(&self, first: u64) -> Option<EntryRange> {
+        (first > self.on_disk.floor()).then(|| self.on_disk.range(first, self.base_index))
+    }
+
     /// Appends; an entry at an index that is there already replaces it and all behind it.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };

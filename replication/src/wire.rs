@@ -9,7 +9,7 @@ use raft::eraftpb;
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::machine::DIGEST_VERSION;
 
-use crate::checkpoints::Checkpoint;
+use crate::checkpoints::{Checkpoint, ReportKind, StateReport};
 use crate::event::TimeWord;
 use crate::rejoin::RejoinWord;
 use crate::roster::Roster;
@@ -252,18 +252,41 @@ pub struct StateDigest {
     /// How it was formed (`steadfast_core::machine::DIGEST_VERSION`). Those of different releases may not be comparable.
     #[prost(uint32, tag = "4")]
     pub version: u32,
+    /// The kind of report: 0 a digest, 1 a query, 2 a decision, 3 a divergence (`ReportKind`).
+    #[prost(uint32, tag = "5")]
+    pub kind: u32,
+    /// The term of a decision, or the lowest index of the snapshot that a diverged node needs.
+    #[prost(uint64, tag = "6")]
+    pub argument: u64,
 }
 
 impl StateDigest {
     /// As it travels.
-    pub const fn of(Checkpoint { index, digest }: Checkpoint) -> Self {
-        Self { index, high: (digest >> 64) as u64, low: digest as u64, version: DIGEST_VERSION }
+    pub const fn of(
+        StateReport { checkpoint: Checkpoint { index, digest }, kind }: StateReport,
+    ) -> Self {
+        let (kind, argument) = match kind {
+            ReportKind::Digest => (0, 0),
+            ReportKind::Query => (1, 0),
+            ReportKind::Decision { term } => (2, term),
+            ReportKind::Diverged { snapshot_from } => (3, snapshot_from),
+        };
+        let (high, low) = ((digest >> 64) as u64, digest as u64);
+        Self { index, high, low, version: DIGEST_VERSION, kind, argument }
     }
 
-    /// As it is compared; none if it was formed in another way.
-    pub fn checkpoint(self) -> Option<Checkpoint> {
+    /// The report; none if its kind is unknown or its digest was formed in another way.
+    pub fn report(self) -> Option<StateReport> {
+        let kind = match self.kind {
+            0 => ReportKind::Digest,
+            1 => ReportKind::Query,
+            2 => ReportKind::Decision { term: self.argument },
+            3 => ReportKind::Diverged { snapshot_from: self.argument },
+            _ => return None,
+        };
         let digest = u128::from(self.high) << 64 | u128::from(self.low);
-        (self.version == DIGEST_VERSION).then_some(Checkpoint { index: self.index, digest })
+        let checkpoint = Checkpoint { index: self.index, digest };
+        (self.version == DIGEST_VERSION).then_some(StateReport { checkpoint, kind })
     }
 }
 

@@ -241,6 +241,9 @@ impl<C: Clock> Shell<C> {
         if self.closing {
             return Some(Reply::Error(refusal::shutting_down()));
         }
+        if let Err(error) = self.check_state_health() {
+            return Some(Reply::Error(error));
+        }
         if self.is_saving() {
             return None;
         }

@@ -138,7 +138,12 @@ impl<C: Clock> Shell<C> {
             return;
         }
         self.followed.0 = now;
-        let unknown = Reply::Error(refusal::unknown_outcome());
+        self.disconnect_waiters_and_listeners(&refusal::unknown_outcome());
+    }
+
+    /// Closes the connections of blocked clients, which get `error` first, of subscribers, and of clients that cache what they read.
+    pub(crate) fn disconnect_waiters_and_listeners(&mut self, error: &ReplyError) {
+        let unknown = Reply::Error(error.clone());
         for (client, ticket) in self.waiting.values() {
             client.line.borrow_mut().closing = true;
             fill(&mut self.stirred, client, *ticket, &unknown);

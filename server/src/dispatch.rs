@@ -133,6 +133,9 @@ impl<C: Clock> Shell<C> {
         if self.closing {
             return Err(refusal::shutting_down());
         }
+        if self.check_state_health().is_err() {
+            self.admit_while_unhealthy(found)?;
+        }
         let early = is_planted(Canary::ServesTooEarly) && self.status.leader_id() != 0;
         let serving = facts.served || early;
         if !serving && !flags.has(commands::Flags::STALE) {

@@ -157,6 +157,9 @@ impl<C: Clock> Shell<C> {
     /// Begins to send a snapshot to the one who has waited for longest.
     pub(crate) fn begin_dump(&mut self, reading: Option<Reading>) {
         let Some((client, ticket)) = self.dumps.promised.pop_front() else { return };
+        if let Err(error) = self.check_state_health() {
+            return fill(&mut self.stirred, &client, ticket, &Reply::Error(error));
+        }
         let Some(reading) = reading else {
             return fill(&mut self.stirred, &client, ticket, &Reply::Error(refusal::NOT_SAVED));
         };

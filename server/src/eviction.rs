@@ -44,6 +44,9 @@ impl<C: Clock> Shell<C> {
         if self.status.role() != Role::Leader || self.importer.is_some() {
             return false;
         }
+        if self.check_state_health().is_err() {
+            return false; // the other nodes may have enough memory
+        }
         let to_come = self.batches.waiting_bytes() + self.batches.bytes_inflight();
         let used = self.machine.used_bytes() + to_come as u64;
         let Some(excess) = used.checked_sub(limit).filter(|excess| *excess > 0) else {

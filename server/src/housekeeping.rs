@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::error::ReplyError;
 use steadfast_core::mark::{self, Mark};
 use steadfast_core::reply::Reply;
 use steadfast_replication::ports::Clock;
@@ -39,36 +40,12 @@ impl<C: Clock> Shell<C> {
     /// Answers requests that have waited long enough, and asks for a tick when a key is due.
     fn keep_house(&mut self) {
         let now = self.clock.monotonic();
+        self.follow_state_health();
         let no_leader = self.status.leader_id() == 0;
-        let (stirred, figures) = (&mut self.stirred, &mut self.figures);
-        let mut leaving = Vec::new();
-        self.batches.refuse_waiting(now, |(client, ticket)| {
-            if is_farewell(ticket) {
-                leaving.push((client, ticket));
-                return;
-            }
-            if client.may_wait.get() == Some(ticket) {
-                client.may_wait.set(None); // it will never be applied
-            }
-            mark::reached(if no_leader { Mark::RefusedNoQuorum } else { Mark::RefusedBusy });
-            figures.refused += 1;
-            let refusal = if no_leader { refusal::no_quorum() } else { refusal::too_busy() };
-            fill(stirred, &client, ticket, &Reply::Error(refusal));
-        });
-        let numbered = self.batches.last_sequence();
-        self.batches.give_up(now, |(client, ticket)| {
-            mark::reached(Mark::UnknownAnswered);
-            figures.unknown += 1;
-            client.unsure.set(numbered);
-            let mut line = client.line.borrow_mut();
-            // It may begin to wait, or to listen, when its client has been told that nobody knows: with its connection that ends.
-            line.closing |= line.subscribing || client.may_wait.get() == Some(ticket);
-            drop(line);
-            let definite = is_planted(Canary::HandedOverRefused);
-            let refusal = if definite { refusal::no_quorum() } else { refusal::unknown_outcome() };
-            fill(stirred, &client, ticket, &Reply::Error(refusal));
-        });
-        self.leave_again(leaving);
+        let unsent = if no_leader { refusal::no_quorum() } else { refusal::too_busy() };
+        let definite = is_planted(Canary::HandedOverRefused);
+        let sent = if definite { refusal::no_quorum() } else { refusal::unknown_outcome() };
+        self.expire_writes(now, &unsent, &sent);
         self.refuse_reads(now, &Reply::Error(refusal::read_timed_out()));
         self.watch_silence(now);
         self.look_at_awaited(true);
@@ -103,6 +80,42 @@ impl<C: Clock> Shell<C> {
         self.watch_leader();
         self.tell_uses();
         self.close_log();
+    }
+
+    /// Answers the writes whose deadline is not after `until`: with `unsent` if they never left this node, and otherwise with `sent`.
+    pub(crate) fn expire_writes(
+        &mut self,
+        until: Duration,
+        unsent: &ReplyError,
+        sent: &ReplyError,
+    ) {
+        let no_leader = self.status.leader_id() == 0;
+        let (stirred, figures) = (&mut self.stirred, &mut self.figures);
+        let mut leaving = Vec::new();
+        self.batches.refuse_waiting(until, |(client, ticket)| {
+            if is_farewell(ticket) {
+                leaving.push((client, ticket));
+                return;
+            }
+            if client.may_wait.get() == Some(ticket) {
+                client.may_wait.set(None); // it will never be applied
+            }
+            mark::reached(if no_leader { Mark::RefusedNoQuorum } else { Mark::RefusedBusy });
+            figures.refused += 1;
+            fill(stirred, &client, ticket, &Reply::Error(unsent.clone()));
+        });
+        let numbered = self.batches.last_sequence();
+        self.batches.give_up(until, |(client, ticket)| {
+            mark::reached(Mark::UnknownAnswered);
+            figures.unknown += 1;
+            client.unsure.set(numbered);
+            let mut line = client.line.borrow_mut();
+            // It may begin to wait, or to listen, when its client has been told that nobody knows: with its connection that ends.
+            line.closing |= line.subscribing || client.may_wait.get() == Some(ticket);
+            drop(line);
+            fill(stirred, &client, ticket, &Reply::Error(sent.clone()));
+        });
+        self.leave_again(leaving);
     }
 
     /// Whether nothing will be due for a while, unless a command or an entry comes, which ends the rest.

@@ -31,6 +31,7 @@ mod client_memory;
 mod connection;
 mod discovery;
 mod dispatch;
+mod divergence;
 mod dump;
 mod eviction;
 mod facts;

@@ -179,6 +179,7 @@ impl<C: Clock> Shell<C> {
     /// # Errors
     /// It is refused here, or can't go into the log.
     pub(crate) fn words_for_log(&self, words: InLog, argv: &[&[u8]]) -> Result<Words, ReplyError> {
+        self.check_state_health()?;
         if !self.serving {
             return Err(self.loading());
         }
@@ -233,6 +234,7 @@ impl<C: Clock> Shell<C> {
         read: &WaitingRead,
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
+        self.check_state_health()?;
         if !self.is_guarded(&read.user) {
             return Ok(());
         }

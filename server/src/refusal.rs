@@ -4,6 +4,7 @@
 
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::error::ReplyError;
+use steadfast_replication::gateway::StateHealth;
 
 /// A connection from another machine.
 pub(crate) const PROTECTED: ReplyError = ReplyError::fixed(
@@ -170,6 +171,31 @@ pub(crate) fn loading(waiting: &str) -> ReplyError {
     ))
 }
 
+/// The state of this node differs from that of another voter, and there is no verdict yet.
+pub(crate) const STATE_DISPUTED: ReplyError = ReplyError::fixed(
+    "LOADING this node's data differs from another node's, and more voters must report to decide which is right; the command was not \
+     applied. Try again later, or on another node",
+);
+
+/// The state of this node has diverged, and is being replaced.
+pub(crate) const STATE_DIVERGED: ReplyError = ReplyError::fixed(
+    "LOADING this node's data has diverged from the cluster's and is being replaced; the command was not applied. Try again later, or on \
+     another node",
+);
+
+/// A command was already in the log, or on its way there, when this node stopped serving its state.
+pub(crate) fn reply_untrusted(health: StateHealth) -> ReplyError {
+    let why = if health == StateHealth::Diverged {
+        "has diverged from the cluster's"
+    } else {
+        "differs from another node's"
+    };
+    ReplyError::made(format!(
+        "UNKNOWN the command was handed to the cluster and may be applied, but this node cannot give its reply because its data {why}. \
+         Look on another node before you send it again"
+    ))
+}
+
 /// A write waited for a leader and was never handed over.
 pub(crate) const fn no_quorum() -> ReplyError {
     ReplyError::fixed(
@@ -262,6 +288,8 @@ mod tests {
         let definite = [
             ("LOADING ", loading("")),
             ("LOADING ", IMPORTING),
+            ("LOADING ", STATE_DISPUTED),
+            ("LOADING ", STATE_DIVERGED),
             ("LOADING ", loading("it waits for node 2")),
             ("CLUSTERDOWN ", no_quorum()),
             ("TRYAGAIN ", too_busy()),

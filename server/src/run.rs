@@ -3,6 +3,7 @@
 //! One thread owns the state machine and the connections (`Shell`); replication runs beside it. Where its loops run is
 //! `Placement`; what they do is the same everywhere. Must be called where tasks may be local.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::fmt;
 use std::future::Future;
@@ -69,7 +70,7 @@ pub enum Placement {
     Tasks,
 }
 
-/// Sees the state change. For checks; must not change anything.
+/// Sees the state change, for checks. The `steadfast` program always uses `()`, which does nothing.
 pub trait Observer {
     /// The data directory was opened, and this start's incarnation drawn.
     fn opened(&self, _incarnation: u64) {}
@@ -79,6 +80,10 @@ pub trait Observer {
     fn running(&self, _request: Option<&Request<'_>>) {}
     /// The log has been replayed, and the node serves clients from now on.
     fn serving(&self) {}
+    /// The bytes that the state machine gets for an entry. The simulator alters them on one node to make that node diverge.
+    fn payload_to_apply<'p>(&self, _index: u64, payload: &'p [u8]) -> Cow<'p, [u8]> {
+        Cow::Borrowed(payload)
+    }
     /// An entry was applied.
     fn applied(&self, _index: u64, _term: u64, _payload: &[u8], _machine: &StateMachine) {}
     /// A snapshot replaced the state.

@@ -75,6 +75,7 @@ impl<C: Clock> Shell<C> {
         }
         *config = Some(after);
         let Some(words) = shared else { return Ok(None) };
+        self.check_state_health()?;
         if !self.serving {
             return Err(self.loading());
         }

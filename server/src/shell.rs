@@ -15,8 +15,8 @@ use steadfast_core::mark::{self, Mark};
 use steadfast_core::reply::Reply;
 use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::gateway::{
-    Checkpoint, Committed, Intake, Outlet, PARCELS_INFLIGHT_BYTES_MAX, Piece, Role, Status,
-    is_checkpoint,
+    Checkpoint, Committed, Intake, Outlet, PARCELS_INFLIGHT_BYTES_MAX, Piece, Role, StateHealth,
+    Status, is_checkpoint,
 };
 use steadfast_replication::ports::Clock;
 use tokio::sync::mpsc::error::TrySendError;
@@ -117,6 +117,8 @@ pub(crate) struct Shell<C> {
     pub(crate) tick_asked_at: Option<u64>,
     /// Whether this incarnation is registered in the state: from then on clients are served.
     pub(crate) serving: bool,
+    /// Whether clients may see the state (`divergence.rs`).
+    pub(crate) state_health: StateHealth,
     /// The client that brings in what was here before this node (`migration/first_start.rs`): nobody else is served until it is done.
     pub(crate) importer: Option<u64>,
     pub(crate) closing: bool,
@@ -196,6 +198,7 @@ impl<C: Clock> Shell<C> {
             executed: Vec::new(),
             tick_asked_at: None,
             serving: false,
+            state_health: StateHealth::Healthy,
             importer: None,
             closing: false,
             departed: Vec::new(),
@@ -523,6 +526,7 @@ impl<C: Clock> Shell<C> {
 
     /// Takes one message of replication.
     pub(crate) fn take(&mut self, message: Outlet) {
+        self.follow_state_health();
         let is_last = matches!(message, Outlet::Fatal(_) | Outlet::Stopped);
         if self.restore.is_some() && !is_last {
             return; // it could not be read
@@ -590,7 +594,7 @@ impl<C: Clock> Shell<C> {
             let before = self.machine.last_stamp().time;
             let applied = self.machine.apply(
                 entry.index,
-                &entry.payload,
+                &self.observer.payload_to_apply(entry.index, &entry.payload),
                 &mut self.surroundings,
                 &mut replies,
             );
@@ -624,7 +628,7 @@ impl<C: Clock> Shell<C> {
         let index = self.machine.applied_index();
         let own = self.machine.gateway(self.origin.node);
         let own = own.filter(|gateway| gateway.incarnation == self.origin.incarnation);
-        if own.is_some() && !self.serving {
+        if own.is_some() && !self.serving && self.state_health == StateHealth::Healthy {
             self.serving = true;
             self.observer.serving();
             self.greet_early();

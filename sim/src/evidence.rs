@@ -1,6 +1,7 @@
 //! What the nodes applied, gathered by an observer in each of them, and compared at once: one log for all, one state for
 //! each index.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,6 +12,7 @@ use steadfast_server::Observer;
 
 use crate::check::Violation;
 use crate::check::final_state::{self, Items};
+use crate::corruption::{Corruptions, fake_gateways};
 use crate::ports::heap;
 use crate::trace::{SharedTrace, What, Who, note};
 
@@ -46,6 +48,10 @@ pub struct Evidence {
     pub closing: bool,
     /// What each node held at last, and at which index.
     pub finals: BTreeMap<u64, (u64, Items)>,
+    /// The entries that a node applies differently from the others.
+    pub corruptions: Corruptions,
+    /// When each start of a node, by node and incarnation, last applied an entry.
+    pub alive_until: BTreeMap<(u64, u64), Duration>,
 }
 
 impl Evidence {
@@ -74,7 +80,8 @@ impl Evidence {
         }
     }
 
-    fn applied(&mut self, node: u64, index: u64, record: LogRecord) {
+    fn applied(&mut self, node: u64, index: u64, record: LogRecord, fakes: &[u64]) {
+        self.alive_until.insert((node, self.incarnation_of(node)), record.applied_at);
         self.applied.insert(node, (index, record.digest));
         let Some(known) = self.log.get(&index) else {
             if index > self.highest() + 1 {
@@ -83,6 +90,7 @@ impl Evidence {
                 self.violations.push(Violation::new("one-log", gap));
             }
             self.log.insert(index, record);
+            self.corruptions.note_first(index, fakes);
             return;
         };
         if (known.term, &known.payload) != (record.term, &record.payload) {
@@ -95,7 +103,9 @@ impl Evidence {
                 known.payload.len()
             );
             self.violations.push(Violation::new("one-log", text));
-        } else if (known.digest, known.revision) != (record.digest, record.revision) {
+        } else if known.revision != record.revision
+            || known.digest != record.digest && self.corruptions.is_comparable(index, fakes)
+        {
             let text = format!(
                 "n{node} has another state at index {index} than the first node that applied it"
             );
@@ -103,12 +113,16 @@ impl Evidence {
         }
     }
 
-    fn restored(&mut self, node: u64, index: u64, digest: u128) {
+    fn restored(&mut self, node: u64, index: u64, digest: u128, fakes: &[u64]) {
         // The first state of a start is the node's own, from its disk.
         let is_install = self.applied.insert(node, (index, digest)).is_some();
         self.installs += u64::from(is_install);
         let text = match self.log.get(&index) {
-            Some(known) if known.digest == digest => return,
+            Some(known)
+                if known.digest == digest || !self.corruptions.is_comparable(index, fakes) =>
+            {
+                return;
+            }
             Some(_) => format!(
                 "n{node} restored a snapshot of index {index} whose state is not the state there"
             ),
@@ -147,6 +161,13 @@ impl Observer for NodeObserver {
         note(&self.trace, Who::Node(self.node), What::Opened { incarnation });
     }
 
+    fn payload_to_apply<'p>(&self, index: u64, payload: &'p [u8]) -> Cow<'p, [u8]> {
+        let _turn = heap::outside();
+        let now = turmoil::sim_elapsed().unwrap_or_default();
+        let altered = self.evidence.borrow_mut().corruptions.alter(self.node, index, payload, now);
+        altered.map_or(Cow::Borrowed(payload), Cow::Owned)
+    }
+
     fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
         let _turn = heap::outside();
         let digest = machine.digest();
@@ -157,7 +178,7 @@ impl Observer for NodeObserver {
             revision: machine.revision(),
             applied_at: turmoil::sim_elapsed().unwrap_or_default(),
         };
-        self.evidence.borrow_mut().applied(self.node, index, record);
+        self.evidence.borrow_mut().applied(self.node, index, record, &fake_gateways(machine));
         self.show(machine);
         let what = What::Applied { index, term, bytes: payload.len(), digest };
         note(&self.trace, Who::Node(self.node), what);
@@ -166,7 +187,9 @@ impl Observer for NodeObserver {
     fn restored(&self, machine: &StateMachine) {
         let _turn = heap::outside();
         let (index, digest) = (machine.applied_index(), machine.digest());
-        self.evidence.borrow_mut().restored(self.node, index, digest);
+        let (fakes, now) = (fake_gateways(machine), turmoil::sim_elapsed().unwrap_or_default());
+        self.evidence.borrow_mut().restored(self.node, index, digest, &fakes);
+        self.evidence.borrow_mut().corruptions.note_restore(self.node, index, &fakes, now);
         self.show(machine);
         note(&self.trace, Who::Node(self.node), What::Restored { index, digest });
     }
@@ -191,8 +214,8 @@ mod tests {
     fn forks_are_found() {
         let check = |index, record| {
             let mut evidence = Evidence::default();
-            evidence.applied(1, 1, self::record(b"a", 1));
-            evidence.applied(2, index, record);
+            evidence.applied(1, 1, self::record(b"a", 1), &[]);
+            evidence.applied(2, index, record, &[]);
             evidence.violations.first().map(|violation| violation.check)
         };
         assert_eq!(check(1, record(b"a", 1)), None);
@@ -215,8 +238,8 @@ mod tests {
         assert_eq!(opened(&[3, 2]), Some("incarnations"));
         let restored = |index, digest| {
             let mut evidence = Evidence::default();
-            evidence.applied(1, 1, record(b"a", 1));
-            evidence.restored(2, index, digest);
+            evidence.applied(1, 1, record(b"a", 1), &[]);
+            evidence.restored(2, index, digest, &[]);
             evidence.violations.first().map(|violation| violation.check)
         };
         assert_eq!(restored(1, 1), None);

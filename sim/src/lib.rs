@@ -3,6 +3,7 @@
 pub mod canary;
 pub mod check;
 pub mod client;
+pub mod corruption;
 pub mod draw;
 pub mod evidence;
 pub mod happened;

@@ -47,7 +47,7 @@ pub(super) struct Standing {
     courted: Option<Courted>,
     /// Who has said, by its own log, that this node is no member any more.
     removed_by: BTreeMap<u64, Removal>,
-    /// What is wrong with the log, once that is written down.
+    /// The message with which the node stops once its identity is durable.
     lost: Option<String>,
     /// Identities that are being written.
     saves: u64,
@@ -174,9 +174,14 @@ impl<N: Net, C: Clock> Running<N, C> {
             ));
         }
         self.meta.rejoin = Rejoin::Due;
-        self.standing.lost = Some(format!(
+        self.stop_after_saving_meta(format!(
             "{what}: look at its disk, and start this node again. It will set aside what it has, and get its data back from them."
-        ));
+        ))
+    }
+
+    /// Stops the node with this message as soon as its identity is durable.
+    pub(super) fn stop_after_saving_meta(&mut self, message: String) -> Result<(), String> {
+        self.standing.lost = Some(message);
         self.save_meta(true)
     }
 

@@ -4,6 +4,7 @@
 //!
 //! Contract: figures in `Status` are published before any message that relies on them; nothing here waits for the event loop.
 
+mod divergence;
 mod holders;
 mod log_link;
 mod members;
@@ -30,7 +31,7 @@ use crate::node::{Node, NodeConfig, NodeStart};
 use crate::ports::{Clock, Net};
 use crate::roster::Roster;
 use crate::storage::{
-    Barred, Entries, LogConfig, LogDone, LogRequest, NodeMeta, PIECES_MAX, Piece, Reading, Rejoin,
+    Entries, LogConfig, LogDone, LogRequest, NodeMeta, PIECES_MAX, Piece, Reading, Rejoin,
 };
 use crate::transport::{Identity, Links, PeerEvent};
 use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
@@ -245,6 +246,7 @@ impl Driver {
             users: self.config.users.clone(),
             level: self.config.level,
             rejoins: open::known(&self.meta),
+            lost_to: self.meta.lost_to,
             snapshot_log_bytes: self.config.snapshot_log_bytes,
             snapshot_log_grows: self.config.snapshot_log_grows,
             tail_bytes: self.config.tail_bytes,
@@ -453,8 +455,8 @@ impl<N: Net, C: Clock> Running<N, C> {
                 if !frame.ops.is_empty() {
                     self.step(Input::Forwarded { from, ops: frame.ops });
                 }
-                if let Some(checkpoint) = frame.checkpoint.and_then(StateDigest::checkpoint) {
-                    self.step(Input::PeerCheckpoint { from, checkpoint });
+                if let Some(report) = frame.checkpoint.and_then(StateDigest::report) {
+                    self.step(Input::PeerState { from, report });
                 }
                 if frame.rejoins > 0 {
                     self.step(Input::RejoinAsked { from, incarnation: frame.rejoins });
@@ -551,6 +553,7 @@ impl<N: Net, C: Clock> Running<N, C> {
                 self.out(Outlet::Restore { index: meta.index, pieces });
                 self.step(Input::Persisted { number });
             }
+            Some(LogDone::SnapshotsReplaced(snapshot)) => self.snapshots_replaced(snapshot),
             Some(LogDone::NoSpace) => self.space(true),
             Some(LogDone::SpaceReturned) => self.space(false),
             Some(LogDone::SnapshotSaved { meta, compacted_to, free_bytes }) => {
@@ -625,7 +628,7 @@ impl<N: Net, C: Clock> Running<N, C> {
             announced.metadata = Some(SnapshotMetadata::from_meta(&reading.meta));
         }
         let to = message.to;
-        if !self.links.send_snapshot(message, reading) {
+        if self.node.lost_to().is_some() || !self.links.send_snapshot(message, reading) {
             self.step(Input::SnapshotSent { to, arrived: false });
         }
     }
@@ -634,6 +637,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     fn turn(&mut self) -> Result<(), String> {
         self.node.turn(self.clock.monotonic(), self.clock.wall_ms());
         self.publish_rejoin();
+        self.note_divergence()?;
         self.underway.committed(self.node.committed_parcel(), self.status.commits());
         if self.publish() {
             self.out(Outlet::StatusChanged);
@@ -669,7 +673,8 @@ impl<N: Net, C: Clock> Running<N, C> {
         }
         status.set_term(node.term());
         status.set_commit_index(node.commit_index());
-        self.links.has_come_to(node.commit_index());
+        // The snapshot of a repair is needed although the log is past it.
+        self.links.has_come_to(if node.lost_to().is_some() { 0 } else { node.commit_index() });
         status.set_last_index(node.last_index());
         status.set_snapshot_index(node.snapshot_index());
         status.set_snapshot_bytes(node.snapshot_bytes());
@@ -733,10 +738,11 @@ impl<N: Net, C: Clock> Running<N, C> {
                 tracing::warn!("a change of members is refused: {why}");
                 self.status.refuse_change(ticket, &why);
             }
-            Output::Tell { to, checkpoint } => {
-                let checkpoint = Some(StateDigest::of(checkpoint));
-                self.links.send(to, &PeerFrame { checkpoint, ..PeerFrame::default() });
+            Output::Tell { to, report } => self.send_report(to, report),
+            Output::ReplaceSnapshots { meta, received } => {
+                self.log.ask(LogRequest::ReplaceSnapshots { meta, received })?;
             }
+            Output::Replayed => self.out(Outlet::Replayed),
             Output::AskRejoin => {
                 let frame = PeerFrame { rejoins: self.meta.incarnation, ..PeerFrame::default() };
                 self.links.send_all(&frame);
@@ -750,10 +756,7 @@ impl<N: Net, C: Clock> Running<N, C> {
                 self.save_meta(true)?;
             }
             Output::LogLost(what) => return self.lose_log(&what),
-            Output::Outvoted(text) => {
-                tracing::error!("{text}");
-                return self.bar(Barred::Outvoted);
-            }
+            Output::RepeatedDivergence(text) => return self.stop_after_saving_meta(text),
             Output::Fatal(text) => return Err(text),
         }
         Ok(())

@@ -201,12 +201,6 @@ fn next_incarnation(last: u64, seed: u64) -> u64 {
 pub(super) fn barred(node_id: u64, why: Barred) -> String {
     match why {
         Barred::Removed => format!("{}.", removed(node_id)),
-        Barred::Outvoted => format!(
-            "most voters have another state than node {node_id} after the same entries: its memory or its disk has failed, or one of them \
-             runs another build. It has taken itself out of service, and does not start again from this directory, so that no client gets \
-             a wrong answer. The other nodes hold all that was acknowledged: look at this machine, then replace this node by a new one \
-             with an empty directory (steadfast cluster replace)."
-        ),
         Barred::Outgrown => format!(
             "another node belongs to a cluster in which this node {node_id} is a member, and of which this directory knows nothing: \
              it is empty, or an old copy, and has served beside that cluster. The other nodes hold what they acknowledged, this \

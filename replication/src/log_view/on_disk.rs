@@ -125,7 +125,7 @@ impl OnDisk {
         new.into_iter().map(|first| self.range(first, last)).collect()
     }
 
-    fn range(&self, first: u64, last: u64) -> EntryRange {
+    pub(super) fn range(&self, first: u64, last: u64) -> EntryRange {
         let begun = self.term(first).map(|term| (first, term));
         let later = self.stretches.iter().filter(|stretch| stretch.first > first);
         let mut terms: VecDeque<(u64, u64)> = VecDeque::new();

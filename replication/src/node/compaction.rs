@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use raft::{StateRole, Storage as _};
+use raft::{SnapshotStatus, StateRole, Storage as _};
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
 
-use super::{Node, NodeConfig};
+use super::{Node, NodeConfig, repair};
 use crate::event::Output;
 use crate::milestones;
 use crate::storage::SnapshotMeta;
@@ -26,6 +26,9 @@ const FREE_PARTS: u64 = 4;
 impl Node {
     /// Whether a snapshot of the state as it is now is of use. On a full disk it may be what makes room: after it the log can go.
     pub(super) fn is_snapshot_due(&self) -> bool {
+        if !self.repair.allows_snapshot(self.no_space) {
+            return false;
+        }
         let is_long = self.log_bytes > self.snapshot_due_at() || self.no_space;
         let (applied, saved) = (self.applied, self.snapshot_index());
         is_long && applied > saved || self.snapshot_wanted && applied >= saved.max(1)
@@ -118,6 +121,9 @@ impl Node {
         meta: SnapshotMeta,
         received: u64,
     ) {
+        if repair::is_repair(&message) {
+            return self.repair_received(meta, received);
+        }
         let earlier = self.received.replace((meta, received));
         self.peer(now, message, None);
         // Raft takes on what is newer than all it has; what it took on in this very turn may be the earlier one.
@@ -129,6 +135,13 @@ impl Node {
                 self.outputs.push_back(Output::Discard { received });
             }
         }
+    }
+
+    /// The transfer of a snapshot to a peer has ended.
+    pub(super) fn snapshot_sent(&mut self, to: u64, arrived: bool) {
+        let status = if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+        self.raw.report_snapshot(to, status);
+        self.repair.note_snapshot_sent(to, self.ticks);
     }
 
     /// A leader's snapshot took its place.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use steadfast_core::settings::Settings;
 
+use crate::checkpoints::Checkpoint;
 use crate::event::Known;
 use crate::storage::{HardState, LogEntry, Membership, SnapshotMeta};
 
@@ -46,6 +47,8 @@ pub struct NodeConfig {
     pub level: u32,
     /// What is known besides the log, if that was lost and began anew.
     pub rejoins: Option<Known>,
+    /// The checkpoint that won against the state on disk, if the node had diverged when it stopped.
+    pub lost_to: Option<Checkpoint>,
     /// Seed of all that is drawn: election timeouts, cluster id, hash key, stamp seeds.
     pub seed: u64,
 }

@@ -47,6 +47,9 @@ impl Node {
 
     /// They are there: whoever lacks them gets as many as may be on their way.
     pub(super) fn entries_read(&mut self, first: u64, entries: Vec<LogEntry>) {
+        if self.replay_awaits(first) {
+            return self.replay_read(first, entries);
+        }
         let read = first..first + entries.len() as u64;
         self.raw.mut_store().has_read(first, entries);
         for (id, mut next) in self.next_of_others() {

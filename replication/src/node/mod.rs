@@ -3,8 +3,8 @@
 //! nothing that this node promises (an answer to an append, a vote) is put out before the `Persisted` that covers it. Tests:
 //! `tests/cluster.rs` drives three nodes over a seeded, broken network. `agreement` compares the replicas' states, `compaction` holds
 //! what concerns own snapshots, `holding` how much of the log is in memory, `level` what entries mean, `membership` who is a member,
-//! `reads` read indexes and the lease, `ready` what raft puts out, `rejoin` how a node gets a lost log back, `silence` which gateways are
-//! given up.
+//! `reads` read indexes and the lease, `ready` what raft puts out, `rejoin` how a node gets a lost log back, `repair` how it replaces a
+//! diverged state, `silence` which gateways are given up.
 
 mod agreement;
 mod compaction;
@@ -15,6 +15,7 @@ mod membership;
 mod reads;
 mod ready;
 mod rejoin;
+mod repair;
 mod silence;
 
 pub use config::{NodeConfig, NodeStart, Replayed};
@@ -26,7 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
-use raft::{CAMPAIGN_TRANSFER, Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
+use raft::{CAMPAIGN_TRANSFER, Config, RawNode, ReadOnlyOption, StateRole};
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::entry::{self, Op, Part};
 use steadfast_core::mark::{self, Mark};
@@ -103,6 +104,7 @@ pub struct Node {
     proposals: u64,
     changes: Changes,
     checkpoints: Checkpoints,
+    repair: repair::Repair,
     /// Its log was lost, and it has not got back all that it may have promised.
     rejoining: Option<Rejoining>,
     /// It has all, and that is being written down.
@@ -169,6 +171,7 @@ impl Node {
             raw,
             read: ReadRound::new(config.node_id, config.incarnation),
             lease: Lease::new(election_timeout, config.lease_reads),
+            repair: repair::Repair::new(config.lost_to),
             config,
             outputs: VecDeque::new(),
             clock,
@@ -326,9 +329,11 @@ impl Node {
             Input::TickWanted => self.tick_wanted = true,
             Input::Applied { index, passed, registered } => self.applied(index, passed, registered),
             Input::Checkpoint(own) => self.reach_checkpoint(own),
-            Input::PeerCheckpoint { from, checkpoint } => self.hear_checkpoint(from, checkpoint),
+            Input::PeerState { from, report } => self.hear_report(from, report),
+            Input::SnapshotsReplaced(meta) => self.snapshots_replaced(meta),
             Input::Restored { index, stamp_ms, level, gateways } => {
                 self.restored(index, stamp_ms, Sessions::restored(level, &gateways));
+                self.repair_restored(index);
             }
             Input::PeerLevel { peer, incarnation, level } => {
                 self.hear_level(peer, incarnation, level);
@@ -350,10 +355,7 @@ impl Node {
             Input::SnapshotReceived { message, meta, received } => {
                 self.snapshot_received(now, message, meta, received);
             }
-            Input::SnapshotSent { to, arrived } => {
-                let status = if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-                self.raw.report_snapshot(to, status);
-            }
+            Input::SnapshotSent { to, arrived } => self.snapshot_sent(to, arrived),
             Input::Change { ticket, change } => self.wish(ticket, change),
             Input::RejoinAsked { from, incarnation } => self.rejoin_asked(from, incarnation),
             Input::RejoinTold { from, word } => self.rejoin_told(from, &word),
@@ -418,7 +420,8 @@ impl Node {
     /// would look for entries that the snapshot has replaced, and parcels could not be told from gaps. A node alone has no rival.
     fn may_lead(&self) -> bool {
         let applied = self.raw.raft.raft_log.applied;
-        self.committed.is_some() && applied >= self.raw.store().base_index() && !self.is_rejoining()
+        let has_state = self.committed.is_some() && applied >= self.raw.store().base_index();
+        has_state && !self.is_rejoining() && !self.is_unfit_to_lead()
     }
 
     fn peer(&mut self, now: Duration, message: RaftMessage, word: Option<TimeWord>) {
@@ -542,6 +545,7 @@ impl Node {
 
     fn applied(&mut self, index: u64, passed: u64, registered: bool) {
         self.outbox.passed(passed, registered, self.ticks);
+        self.repair.note_applied(index);
         if index > self.applied {
             self.applied = index;
             self.tell_applied();
@@ -624,7 +628,8 @@ impl Node {
     fn successor<T: Ord>(&self, likes: impl Fn(u64) -> T) -> Option<u64> {
         let (own, tracker) = (self.config.node_id, self.raw.raft.prs());
         let can_lead = |id| {
-            id != own && tracker.conf().voters().contains(id) && !self.has_peer_lost_its_log(id)
+            let is_fit = !self.has_peer_lost_its_log(id) && !self.repair.has_diverged(id);
+            id != own && tracker.conf().voters().contains(id) && is_fit
         };
         let peers =
             tracker.iter().filter(|(id, progress)| can_lead(**id) && progress.recent_active);
@@ -663,6 +668,7 @@ impl Node {
             self.note_role(now, wall_ms);
         }
         self.read_for_others();
+        self.advance_repair();
         self.snapshot_wanted |= self.raw.store().take_lack();
         if self.is_snapshot_due() && !self.taking_snapshot && self.ticks >= self.snapshot_from {
             self.taking_snapshot = true;

@@ -43,6 +43,7 @@ impl Node {
             };
             self.raw.mut_store().install(meta.clone());
             (self.committed, self.admitted) = (None, None);
+            self.repair.note_install();
             settles = settles.max(index);
             self.handed_out = index;
             self.log_bytes = 0;
@@ -139,10 +140,9 @@ impl Node {
                 sessions.follow(&entry.data);
             }
             self.handed_out = entry.index;
-            let payload = if is_change { Bytes::new() } else { entry.data };
-            out.push(Committed { index: entry.index, term: entry.term, payload });
+            out.push(committed(entry));
         }
-        if !out.is_empty() {
+        if !out.is_empty() && !self.repair.is_replaying() {
             self.outputs.push_back(Output::Apply { entries: out });
         }
     }
@@ -175,7 +175,13 @@ pub(super) fn is_change(entry: &eraftpb::Entry) -> bool {
     entry.get_entry_type() != eraftpb::EntryType::EntryNormal
 }
 
-/// The last of these entries that does; 0 if none.
+/// An entry as the state machine gets it: a change of members only moves its applied index.
+pub(super) fn committed(entry: eraftpb::Entry) -> Committed {
+    let payload = if is_change(&entry) { Bytes::new() } else { entry.data };
+    Committed { index: entry.index, term: entry.term, payload }
+}
+
+/// The last of these entries that changes the members; 0 if none.
 fn last_change(entries: &[eraftpb::Entry]) -> u64 {
     entries.iter().rfind(|entry| is_change(entry)).map_or(0, |entry| entry.index)
 }

@@ -2,7 +2,7 @@
 //!
 //! `magic "SFMETA\0\5" · node u64 · storage id u128 · birth u64 (of the file, `belongings`) · incarnation u64 · group u64
 //! · formation length u32 · formation · roster length u32 · roster · electorate length u32 · electorate (protobuf) · barred u8 · rejoin u8
-//! · crc32 u32`
+//! · [index u64 · digest u128, while the state is diverged] · crc32 u32`
 //!
 //! `group` is the last group of the log when the directory was opened: a log that ends before it has lost it.
 
@@ -11,6 +11,7 @@ use std::io;
 use prost::Message as _;
 use steadfast_core::canary::{Canary, is_planted};
 
+use crate::checkpoints::Checkpoint;
 use crate::electorate::Electorate;
 use crate::ports::{Disk, File};
 use crate::roster::Roster;
@@ -42,6 +43,8 @@ pub struct NodeMeta {
     pub barred: Option<Barred>,
     /// Whether the log here lacks what the node has promised.
     pub rejoin: Rejoin,
+    /// The checkpoint that won against this node's state. While it is set, the snapshots here may hold a diverged state; the log is intact.
+    pub lost_to: Option<Checkpoint>,
 }
 
 /// See `NodeMeta::rejoin`.
@@ -63,8 +66,6 @@ pub enum Rejoin {
 pub enum Barred {
     /// Most voters have said that it is no member any more.
     Removed = 1,
-    /// Most voters have another state.
-    Outvoted = 2,
     /// It served alone, and the cluster that it belongs to does so without it.
     Outgrown = 3,
 }
@@ -91,6 +92,10 @@ impl NodeMeta {
         bytes.extend(electorate);
         bytes.push(self.barred.map_or(0, |why| why as u8));
         bytes.push(self.rejoin as u8);
+        if let Some(Checkpoint { index, digest }) = self.lost_to {
+            bytes.extend(index.to_le_bytes());
+            bytes.extend(digest.to_le_bytes());
+        }
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         bytes
     }
@@ -116,7 +121,6 @@ impl NodeMeta {
         let barred = match reader.u8()? {
             0 => None,
             1 => Some(Barred::Removed),
-            2 => Some(Barred::Outvoted),
             3 => Some(Barred::Outgrown),
             _ => return None,
         };
@@ -127,7 +131,11 @@ impl NodeMeta {
             3 => Rejoin::UnderWay,
             _ => return None,
         };
-        let who = Self { node_id, storage_id, incarnation, ..Self::default() };
+        let lost_to = match reader.0 {
+            [] => None,
+            _ => Some(Checkpoint { index: reader.u64()?, digest: reader.u128()? }),
+        };
+        let who = Self { node_id, storage_id, incarnation, lost_to, ..Self::default() };
         let meta = Self { formation, roster, electorate, barred, rejoin, ..who };
         reader.0.is_empty().then_some((meta, group, birth))
     }
@@ -189,9 +197,10 @@ mod tests {
     fn identity_is_checked() {
         let (formation, roster) = (b"formed".to_vec(), b"members".to_vec());
         let (node_id, storage_id, incarnation) = (2, 9, 4);
-        let (barred, rejoin) = (Some(Barred::Outvoted), Rejoin::UnderWay);
+        let (barred, rejoin) = (Some(Barred::Outgrown), Rejoin::UnderWay);
         let electorate = Electorate { version: 7, voters: vec![1, 2, 4], outgoing: vec![1, 2, 3] };
-        let who = NodeMeta { node_id, storage_id, incarnation, ..NodeMeta::default() };
+        let lost_to = Some(Checkpoint { index: 64, digest: 5 << 70 });
+        let who = NodeMeta { node_id, storage_id, incarnation, lost_to, ..NodeMeta::default() };
         let meta = NodeMeta { formation, roster, electorate, barred, rejoin, ..who };
         let bytes = meta.encode(7, 11);
         assert_eq!(NodeMeta::decode(&bytes), Some((meta, 7, 11)));

@@ -76,6 +76,13 @@ pub enum LogRequest {
         /// The hard state that goes with it.
         hard_state: Option<HardState>,
     },
+    /// Makes a received, verified snapshot the only one, and keeps the log, which must already hold the snapshot's last entry.
+    ReplaceSnapshots {
+        /// The snapshot. No other one on disk may have a higher index.
+        meta: SnapshotMeta,
+        /// The number of its state (`Verdict::Whole`).
+        received: u64,
+    },
     /// Reads the newest snapshot, for a peer or for this node itself.
     LoadSnapshot {
         /// Who it is for; reported back.
@@ -139,6 +146,8 @@ pub enum LogDone {
         /// Its state, as it is read. The last piece is missing if it can't be read any more.
         pieces: mpsc::Receiver<Bytes>,
     },
+    /// The result of `ReplaceSnapshots`: the snapshot and its state as it is read, or none if the disk had no room.
+    SnapshotsReplaced(Option<(SnapshotMeta, mpsc::Receiver<Bytes>)>),
     /// A snapshot to send; none if the newest can't be read, or not from its beginning: another is needed.
     SnapshotLoading {
         /// Who it is for.
@@ -413,6 +422,9 @@ impl<D: Disk> Writer<D> {
                 self.install = Some(Install { number, meta, received, hard_state, saved: false });
                 self.write().await?;
             }
+            LogRequest::ReplaceSnapshots { meta, received } => {
+                self.replace_snapshots(meta, received).await?;
+            }
             LogRequest::LoadSnapshot { to } => {
                 let snapshot = self.begin_load().await?;
                 self.report(LogDone::SnapshotLoading { to, snapshot }).await;
@@ -421,7 +433,7 @@ impl<D: Disk> Writer<D> {
             LogRequest::SaveMeta { meta, vital } => {
                 let done = match self.store.save_meta(meta).await {
                     Err(error) if !vital && error.is_no_space() => {
-                        tracing::warn!("no room to note who is a member now; it is tried again");
+                        tracing::warn!("no room to update the file `meta`; it is tried again");
                         LogDone::MetaWithoutRoom
                     }
                     saved => saved.map(|()| LogDone::MetaSaved)?,

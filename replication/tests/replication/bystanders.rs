@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use steadfast_core::entry::{self, Op};
 use steadfast_replication::event::{Input, Output};
-use steadfast_replication::gateway::{Checkpoint, Role};
+use steadfast_replication::gateway::Role;
 use steadfast_replication::node::{Change, Node, NodeConfig, NodeStart};
 use steadfast_replication::roster::Listed;
 use steadfast_replication::storage::{HardState, Membership};
@@ -178,20 +178,6 @@ fn who_must_stop_says_nothing_more() {
     three.said.clear();
     three.input(follower, Input::RejoinAsked { from: peer, incarnation: 7 });
     assert!(three.said.is_empty(), "{:?}", three.said);
-
-    let at = |digest| Checkpoint { index: 64, digest };
-    three.tick(1);
-    assert!(three.node(leader).lease_until().is_some());
-    three.input(leader, Input::Checkpoint(at(1)));
-    for from in [follower, peer] {
-        three.input(leader, Input::PeerCheckpoint { from, checkpoint: at(2) });
-    }
-    assert!(matches!(three.said.pop(), Some(Output::Outvoted(_))));
-    assert_eq!(
-        three.node(leader).lease_until(),
-        None,
-        "its state is wrong, and so is what is read"
-    );
 }
 
 /// A semantics level begins once, when the leader has heard of every member that its release knows it, and as high as all know.

@@ -258,12 +258,14 @@ impl World {
                 Output::AbandonSnapshot => process.encoded = None,
                 Output::ChangeRefused { ticket, why } => panic!("nobody asked for {ticket}: {why}"),
                 Output::Tell { .. }
+                | Output::ReplaceSnapshots { .. }
+                | Output::Replayed
                 | Output::AskRejoin
                 | Output::TellRejoin { .. }
                 | Output::Rejoined => {
                     unreachable!("no state was compared, and no log lost")
                 }
-                Output::Outvoted(text) | Output::LogLost(text) | Output::Fatal(text) => {
+                Output::RepeatedDivergence(text) | Output::LogLost(text) | Output::Fatal(text) => {
                     panic!("node {id}: {text}")
                 }
             }

@@ -25,7 +25,7 @@ async fn founder(net: &MemoryNet, disk: MemoryDisk) -> Running {
     Running::start(net, config(1, &[1]), disk).await.expect("it opens")
 }
 
-async fn newcomer(net: &MemoryNet, id: u64) -> Running {
+pub(crate) async fn newcomer(net: &MemoryNet, id: u64) -> Running {
     let mut joins = config(id, &[id]);
     joins.joins = true;
     Running::start(net, joins, MemoryDisk::default()).await.expect("it opens")
@@ -35,11 +35,11 @@ fn votes(node: &Running, id: u64) -> bool {
     node.status.members().iter().any(|member| member.id == id && member.votes)
 }
 
-fn is_listed(node: &Running, id: u64) -> bool {
+pub(crate) fn is_listed(node: &Running, id: u64) -> bool {
     node.status.members().iter().any(|member| member.id == id)
 }
 
-fn add(leader: &Running, new: u64, goal: Goal) {
+pub(crate) fn add(leader: &Running, new: u64, goal: Goal) {
     let member = place(new);
     leader.send(Intake::Change { ticket: new, change: MembershipChange::Add { member, goal } });
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use steadfast_replication::driver::{self, OpenError};
-use steadfast_replication::gateway::{Checkpoint, Intake};
 use steadfast_replication::ports::{Disk as _, File as _};
 use steadfast_replication::storage::memory::{Failure, MemoryDisk};
 use steadfast_replication::storage::{self, Copies, Damage, LogConfig, Rejoin};
@@ -225,25 +224,6 @@ fn a_copy_that_is_to_be_set_aside_is_refused() {
             assert!(matches!(refused, Some(storage::StoreError::Copied { .. })), "{rejoin:?}");
             assert_eq!(copy.files(), before);
         }
-    });
-}
-
-/// Who must stop because its state is wrong does not end as if that were written down, if it can't be.
-#[test]
-fn what_is_not_written_down_is_not_taken_for_written() {
-    run(async {
-        let net = MemoryNet::new();
-        let nodes = start_three(&net).await;
-        nodes[2].disk.set_free_bytes(Some(0));
-        nodes[2].disk.remove("reserve").expect("it is there");
-        for (node, digest) in nodes.iter().zip([7, 7, 8]) {
-            node.send(Intake::Checkpoint(Checkpoint { index: 64, digest }));
-        }
-        wait_for("it ends", || nodes[2].seen.borrow().end.is_some()).await;
-        let end = nodes[2].seen.borrow().end.clone().expect("it has ended");
-        assert!(end.is_err_and(|text| text.contains("is full")));
-        let identity = storage::identity(&nodes[2].disk).expect("it can be read");
-        assert_eq!(identity.expect("there is one").barred, None);
     });
 }
 

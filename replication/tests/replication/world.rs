@@ -48,6 +48,7 @@ pub fn node_config(node_id: u64) -> NodeConfig {
         users: Vec::new(),
         level: 1,
         rejoins: None,
+        lost_to: None,
         snapshot_log_bytes: 3000,
         snapshot_log_grows: false,
         tail_bytes: 500,
@@ -308,6 +309,8 @@ pub struct Machine {
     pub bootstraps: u64,
     /// Of the last entry that had one.
     pub stamp: UnixMillis,
+    /// Stands for the digest. A test changes it to make the node diverge; snapshots carry it.
+    pub digest: u64,
 }
 
 impl Machine {
@@ -350,7 +353,7 @@ impl Machine {
 
     pub fn encode(&self) -> Bytes {
         let count = self.gateways.len() as u64;
-        let mut words = vec![self.index, self.bootstraps, self.stamp.0, count];
+        let mut words = vec![self.index, self.bootstraps, self.stamp.0, self.digest, count];
         words.extend(self.gateways.iter().flat_map(|(node, (inc, passed))| [*node, *inc, *passed]));
         let mut bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
         for (node, incarnation, number, batch) in &self.applied {
@@ -370,8 +373,8 @@ impl Machine {
             u64::from_le_bytes(head.try_into().expect("eight bytes"))
         };
         let (index, bootstraps) = (word(&mut rest), word(&mut rest));
-        let stamp = UnixMillis(word(&mut rest));
-        let mut machine = Self { index, bootstraps, stamp, ..Self::default() };
+        let (stamp, digest) = (UnixMillis(word(&mut rest)), word(&mut rest));
+        let mut machine = Self { index, bootstraps, stamp, digest, ..Self::default() };
         for _ in 0..word(&mut rest) {
             let (node, inc, passed) = (word(&mut rest), word(&mut rest), word(&mut rest));
             machine.gateways.insert(node, (inc, passed));
@@ -394,8 +397,6 @@ pub struct Seen {
     pub restores: u64,
     pub read_indexes: Vec<(u64, u64)>,
     pub holders: Vec<(u64, u64)>,
-    /// What it says of its state at each checkpoint.
-    pub digest: u128,
     pub end: Option<Result<(), String>>,
 }
 
@@ -571,7 +572,8 @@ async fn serve(
                     let before = seen.machine.stamp;
                     seen.machine.apply(index, &payload);
                     if is_checkpoint(index, before, seen.machine.stamp) {
-                        tell(Intake::Checkpoint(Checkpoint { index, digest: seen.digest }));
+                        let digest = seen.machine.digest.into();
+                        tell(Intake::Checkpoint(Checkpoint { index, digest }));
                     }
                 }
             }

@@ -57,8 +57,8 @@ fn judge(nodes: &[Seen]) -> Result<String, String> {
         let differs = |other: &&Report| at(other) == at(one) && other.digest != one.digest;
         if let Some(other) = answers(nodes).find(differs) {
             return Err(format!(
-                "nodes {} and {} have different states at entry {}: one of them is wrong. Where most voters agree the other ends by \
-                 itself; until then trust neither, and see their logs.",
+                "nodes {} and {} have different states at entry {}: one of them is wrong. A diverged node stops serving and replaces \
+                 its state by itself; until then trust neither, and see their logs.",
                 one.id, other.id, one.applied
             ));
         }

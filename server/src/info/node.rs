@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use steadfast_replication::gateway::{KnownMember, Role};
+use steadfast_replication::gateway::{KnownMember, Role, StateHealth};
 
 use super::{Asked, Fields, REDIS_VERSION, Value};
 use crate::config::address;
@@ -112,6 +112,10 @@ pub(super) fn raft(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("disk_scrub_rounds", status.disk_scrub_rounds());
     out.put("raft_rejoining", status.is_rejoining());
     out.put("raft_checked_index", status.checked_index());
+    out.put("raft_diverged", status.state_health() == StateHealth::Diverged);
+    out.put("raft_disputed", status.state_health() == StateHealth::Disputed);
+    out.put("raft_divergences", status.divergences());
+    out.put("raft_repairs", status.repairs());
     for KnownMember { id, host, port, votes } in status.members() {
         let votes = if votes { "yes" } else { "no" };
         let about = format!("peer={},votes={votes}", address(&host, port));

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use steadfast_replication::gateway::StateHealth;
+
 use super::{Asked, Fields, Value};
 
 /// Seconds as Redis has them; -1 for what was not.
@@ -11,7 +13,7 @@ fn seconds(time: Option<Duration>) -> Value {
 
 pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     let (status, saves) = (node.status(), &node.activity().saves);
-    let is_loading = !node.is_serving();
+    let is_loading = !node.is_serving() || status.state_health() != StateHealth::Healthy;
     let current = saves.began.map(|began| node.now().saturating_sub(began));
     let outcome = if saves.has_failed { "err" } else { "ok" };
     out.put("loading", is_loading);

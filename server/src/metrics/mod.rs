@@ -11,7 +11,7 @@ mod port;
 
 use std::sync::Arc;
 
-use steadfast_replication::gateway::Status;
+use steadfast_replication::gateway::{StateHealth, Status};
 use steadfast_replication::ports::Clock;
 use tokio::sync::{mpsc, oneshot};
 
@@ -80,6 +80,11 @@ impl<C: Clock> Shell<C> {
         let waiting = self.status.waiting();
         if self.closing {
             Err("this node is shutting down".to_owned())
+        } else if self.state_health == StateHealth::Diverged {
+            Err("the state of this node has diverged from the cluster's and is being replaced"
+                .to_owned())
+        } else if self.state_health == StateHealth::Disputed {
+            Err("the state of this node differs from another voter's, and more voters must report to decide which is right".to_owned())
         } else if !self.serving && !waiting.is_empty() {
             Err(waiting)
         } else if self.status.leader_id() == 0 {

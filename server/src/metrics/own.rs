@@ -1,7 +1,7 @@
 //! Metrics that no Redis has: how this node stands in its cluster, and what becomes of requests. Most are read from what replication
 //! publishes, also while the event loop is busy.
 
-use steadfast_replication::gateway::{Role, Status};
+use steadfast_replication::gateway::{Role, StateHealth, Status};
 use steadfast_replication::ports::Clock;
 
 use super::Report;
@@ -10,6 +10,7 @@ use super::exposition::{Families, Kind};
 /// Adds what replication publishes on this node.
 pub(super) fn add_status(families: &mut Families, node: u64, status: &Status, clock: &impl Clock) {
     add_place(families, node, status);
+    add_state_health(families, status);
     let known = status.leader_id() != 0;
     let ahead_ms = status.log_time_ms(clock) as i64 - clock.wall_ms() as i64;
     for (name, help, value) in [
@@ -89,6 +90,20 @@ fn add_place(families: &mut Families, node: u64, status: &Status) {
         let up = flag(status.is_connected(member.id));
         families.put("steadfast_raft_member_connected", Kind::Gauge, help, &labels, up);
     }
+}
+
+/// Whether this node's state differs from that of the others, and how often it did.
+fn add_state_health(families: &mut Families, status: &Status) {
+    let is = |health| flag(status.state_health() == health);
+    let help =
+        "Whether this node does not serve because its state has diverged and is being replaced";
+    families.gauge("steadfast_raft_diverged", help, is(StateHealth::Diverged));
+    let help = "Whether this node does not serve because its state differs from another voter's and there is no verdict yet";
+    families.gauge("steadfast_raft_disputed", help, is(StateHealth::Disputed));
+    let help = "Times that the state of this node was found to have diverged";
+    families.counter("steadfast_raft_divergences_total", help, status.divergences() as f64);
+    let help = "Times that a diverged state was replaced by a snapshot from the leader";
+    families.counter("steadfast_raft_repairs_total", help, status.repairs() as f64);
 }
 
 fn flag(is_so: bool) -> f64 {

@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod discovery;
 mod disks;
+mod divergence;
 mod docs;
 mod dumps;
 mod durability;

@@ -31,13 +31,13 @@ fn get(port: u16, path: &str) -> Answer {
 }
 
 /// Status and body.
-fn told(port: u16, path: &str) -> (u16, String) {
+pub(crate) fn told(port: u16, path: &str) -> (u16, String) {
     let answer = get(port, path);
     (answer.status, answer.body.trim_end().to_owned())
 }
 
 /// The value of a series; none if it is not there.
-fn value(text: &str, series: &str) -> Option<f64> {
+pub(crate) fn value(text: &str, series: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }
 

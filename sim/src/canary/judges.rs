@@ -61,6 +61,7 @@ pub const JUDGES: &[Judge] = &[
     judge("copies"),
     judge("silence"),
     judge("directions"),
+    judge("divergence"),
     judge("final-state"),
     judge("protocol"),
     judge("no-panic"),

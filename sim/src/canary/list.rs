@@ -527,6 +527,7 @@ pub const ALL: &[Entry] = &[
     snapshots::UNFROZEN,
     snapshots::LOSES_FLUSHED,
     snapshots::ANY_BEGINNING_TAKEN,
+    snapshots::DIVERGED_NODE_SERVES,
     snapshots::LAGGARDS_FORGOTTEN,
     snapshots::LOST_REPLY_REFUSED,
     snapshots::SUBSCRIBERS_KEPT,

@@ -93,3 +93,12 @@ pub(super) const ANY_BEGINNING_TAKEN: Entry = Entry::new(
     &["equal-state", "no-node-ends", "no-panic"],
 )
 .found_in("broken-transfers", 20);
+/// It answers from the diverged state until the snapshot has replaced it.
+pub(super) const DIVERGED_NODE_SERVES: Entry = Entry::new(
+    "diverged-node-serves",
+    Planted::Inside(Canary::DivergedNodeServes),
+    "a node that knows that its state has diverged still accepts commands",
+    &["divergence"],
+)
+.found_in("divergence", 50)
+.alone();

@@ -3,6 +3,7 @@
 pub mod copies;
 pub mod cycles;
 pub mod directions;
+pub mod divergence;
 pub mod final_state;
 pub mod linearizable;
 pub mod log_time;

@@ -273,6 +273,11 @@ pub enum Fault {
         #[serde(default)]
         way: Back,
     },
+    /// A node applies the next entry differently from the others (`crate::corruption`).
+    Diverge {
+        /// Which.
+        node: Target,
+    },
     /// The streams of a node are in trouble.
     Streams {
         /// Whose.
@@ -343,6 +348,7 @@ impl Fault {
             | Self::DiskFull { node, .. }
             | Self::Rot { node, .. }
             | Self::Wipe { node }
+            | Self::Diverge { node }
             | Self::PutBack { node, .. }
             | Self::Streams { node, .. }
             | Self::Storm { node, .. }
@@ -379,6 +385,7 @@ impl Fault {
             Self::Rot { .. } => "rot",
             Self::Wipe { .. } => "wipe",
             Self::PutBack { .. } => "put-back",
+            Self::Diverge { .. } => "diverge",
             Self::Streams { trouble, .. } => match trouble {
                 Trouble::Split(_) | Trouble::Glue(_) => "streams-split",
                 Trouble::Rate(_) => "streams-slow",
@@ -463,6 +470,7 @@ impl fmt::Display for Fault {
                 write!(f, "the disk of {node} rots: {rot:?} in {files:?}")
             }
             Self::Wipe { node } => write!(f, "{node} gets an empty disk"),
+            Self::Diverge { node } => write!(f, "the state of {node} diverges"),
             Self::PutBack { node, way } => {
                 write!(f, "the disk of {node} will be put back to this state: {way:?}")
             }

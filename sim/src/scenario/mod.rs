@@ -15,6 +15,7 @@ mod calm;
 mod clinging_leader;
 mod clock_jump;
 mod copies;
+mod divergence;
 mod expiry_handover;
 mod fencing;
 mod fields;
@@ -259,6 +260,16 @@ pub const ALL: &[Scenario] = &[
         name: "wiped-disk",
         story: "a node's disk is wiped when the two others need it most",
         plan: spoilt::is_wiped,
+    },
+    Scenario {
+        name: "divergence",
+        story: "the state of a node diverges, and nodes are killed or cut off while it is being replaced",
+        plan: divergence::one_node,
+    },
+    Scenario {
+        name: "no-majority",
+        story: "the states of the voters differ, and none of them has a majority",
+        plan: divergence::no_majority,
     },
     Scenario {
         name: "member-carousel",

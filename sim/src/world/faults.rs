@@ -166,6 +166,7 @@ impl World<'_> {
                 Vec::new()
             }
             Fault::DiskError { error, .. } => return self.fail_once(at, *error),
+            Fault::Diverge { .. } => return self.corrupt_next_entry(at as u64 + 1),
             Fault::Release { next, .. } => {
                 self.nodes.get(at).into_iter().for_each(|node| node.next_release.set(*next));
                 Vec::new()
@@ -208,6 +209,12 @@ impl World<'_> {
             let down = Duration::from_millis(draws.between(50, planned.lasts_ms.max(50)));
             self.stop(at, now + down, Stop::Power { number, silent: false });
         }
+    }
+
+    fn corrupt_next_entry(&self, node: u64) {
+        let mut evidence = self.notebook.evidence.borrow_mut();
+        let index = evidence.highest() + 1;
+        evidence.corruptions.add(node, index);
     }
 
     fn fail_once(&self, at: usize, error: DiskError) {

@@ -15,8 +15,8 @@ use crate::canary::Planted;
 use crate::check::log_time::Clocks;
 use crate::check::promise::Promises;
 use crate::check::{
-    Opinions, Violation, directions, final_state, memory, messages, quiet, refusals, room, service,
-    silence, witness,
+    Opinions, Violation, directions, divergence, final_state, memory, messages, quiet, refusals,
+    room, service, silence, witness,
 };
 use crate::client::Notebook;
 use crate::draw::Draws;
@@ -164,8 +164,7 @@ pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
     let installs = notebook.evidence.borrow().installs;
     let leads = world.promises.lock().expect("no holder panics").led();
     let all_healed = world.lost().is_empty();
-    let marks = mark::counts().filter(|(_, times)| *times > 0);
-    let marks = marks.map(|(mark, times)| (mark.name().to_owned(), times.into())).collect();
+    let marks = reached_marks();
     // With the world go its clients, which hold the notebook too.
     drop(world);
     let (log, finals) = {
@@ -182,6 +181,7 @@ pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
     happened.count(happened::UNDECIDED, opinions.undecided as u64);
     violations.extend(opinions.together());
     violations.extend(refusals::check(&operations));
+    violations.extend(divergence::check(&operations, &notebook.evidence.borrow()));
     violations.extend(messages::check(&listenings, &log));
     violations.extend(is_followed.then(|| final_state::check(&log, &finals)).into_iter().flatten());
     violations.extend(ended);
@@ -208,6 +208,12 @@ pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
         happened,
         marks,
     }
+}
+
+/// How often the product reached each mark, by name, for the marks that it reached.
+fn reached_marks() -> BTreeMap<String, u64> {
+    let reached = mark::counts().filter(|(_, times)| *times > 0);
+    reached.map(|(mark, times)| (mark.name().to_owned(), times.into())).collect()
 }
 
 /// What all judges of the history say, of whom a planted bug may blind the witness.

@@ -1,9 +1,11 @@
 //! A handful of seeds under plain `cargo test`; `steadfast-sim run --seeds` runs as many as one likes.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 
 use steadfast_sim::canary::Planted;
 use steadfast_sim::scenario;
+use steadfast_sim::trace::What;
 use steadfast_sim::world::{Report, simulate};
 
 /// A seed of a scenario, in a thread of its own: nothing of one run can be seen by the next.
@@ -37,6 +39,23 @@ fn ends_say_why() {
     for seed in 0..3 {
         let report = run_of("fsyncgate", seed, None);
         assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
+    }
+}
+
+/// A diverged node serves nothing until its state is replaced, and all nodes end with the same state, with a majority and without one.
+#[test]
+fn diverged_nodes_are_repaired() {
+    for (scenario, seed) in [("divergence", 0), ("no-majority", 2)] {
+        let report = run_of(scenario, seed, None);
+        assert!(report.violations.is_empty(), "{scenario} {seed}: {:?}", report.violations);
+        let mut digests = BTreeMap::new();
+        let has_diverged = report.events.iter().any(|event| match event.what {
+            What::Applied { index, digest, .. } => {
+                *digests.entry(index).or_insert(digest) != digest
+            }
+            _ => false,
+        });
+        assert!(has_diverged, "{scenario} {seed}: no node diverged");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use bytes::Bytes;
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
 use tokio::sync::mpsc;
@@ -235,8 +236,46 @@ impl<D: Disk> Writer<D> {
         self.store.sync().await?;
         let Install { number, meta, .. } = install;
         self.compact(meta.index, false).await?;
+        let pieces = self.load_installed(meta.index).await?;
+        if is_planted(Canary::InstallNotSaved) {
+            remove_if_there(&*self.store.disk, &snapshot::name(meta.index))?;
+        }
+        self.report(LogDone::Installed { number, meta, pieces }).await;
+        Ok(true)
+    }
+
+    /// Makes a received snapshot the only one. The others may hold a diverged state, so they are durably gone before this is reported: a
+    /// start must not fall back to one of them.
+    pub(super) async fn replace_snapshots(
+        &mut self,
+        meta: SnapshotMeta,
+        received: u64,
+    ) -> Result<(), StoreError> {
+        match self.store.install_snapshot(&meta, &arrival::name(received)).await {
+            Err(error) if error.is_no_space() => {
+                self.report(LogDone::SnapshotsReplaced(None)).await;
+                return self.discard(received).await;
+            }
+            installed => installed?,
+        }
+        self.store.snapshots.retain(|kept| kept.meta.index == meta.index);
+        let disk = &*self.store.disk;
+        for name in disk.list().doing(|| format!("list {}", disk.describe("")))? {
+            if snapshot::index_of(&name).is_some_and(|index| index != meta.index) {
+                remove_if_there(disk, &name)?;
+            }
+        }
+        let synced = disk.sync_directory().await.doing(|| "sync the data directory".to_owned());
+        synced.map_err(StoreError::made_final)?;
+        let pieces = self.load_installed(meta.index).await?;
+        self.report(LogDone::SnapshotsReplaced(Some((meta, pieces)))).await;
+        Ok(())
+    }
+
+    /// Starts to read the state of the snapshot that was just stored.
+    async fn load_installed(&mut self, index: u64) -> Result<mpsc::Receiver<Bytes>, StoreError> {
         let Some(Reading { from, pieces, .. }) = self.begin_load().await? else {
-            let described = self.store.disk.describe(&snapshot::name(meta.index));
+            let described = self.store.disk.describe(&snapshot::name(index));
             return Err(StoreError::damaged(
                 described,
                 0,
@@ -244,10 +283,6 @@ impl<D: Disk> Writer<D> {
             ));
         };
         let _ = from.send(0); // a worker that is gone reads nothing
-        if is_planted(Canary::InstallNotSaved) {
-            remove_if_there(&*self.store.disk, &snapshot::name(meta.index))?;
-        }
-        self.report(LogDone::Installed { number, meta, pieces }).await;
-        Ok(true)
+        Ok(pieces)
     }
 }

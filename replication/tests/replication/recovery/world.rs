@@ -176,6 +176,7 @@ pub(crate) fn meta(incarnation: u64) -> NodeMeta {
         roster,
         barred: None,
         rejoin: Rejoin::Needless,
+        lost_to: None,
     }
 }
 

@@ -1,0 +1,82 @@
+//! What clients and monitoring see of nodes whose states differ. The difference comes from a log that is altered while its node is down.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use crate::harness::{Client, Node, free_port, heard, said, wait_for};
+use crate::metrics::{told, value};
+use crate::three_nodes::Cluster;
+
+/// The generator polynomial of CRC-32. Flipping these bits anywhere in a record leaves its checksum valid.
+const CRC_POLYNOMIAL: [u8; 5] = [0x41, 0x06, 0x71, 0xDB, 0x01];
+
+/// Corrupts the value `right` in the log of a stopped node.
+fn alter_log(dir: &Path) {
+    let path = dir.join("log-0000000000000001");
+    let log = fs::read(&path).expect("the node has a log");
+    let at = log.windows(5).position(|bytes| bytes == b"right").expect("the log holds the value");
+    let wrong: Vec<u8> =
+        b"right".iter().zip(CRC_POLYNOMIAL).map(|(byte, flip)| byte ^ flip).collect();
+    let file = fs::OpenOptions::new().write(true).open(&path).expect("the log is writable");
+    file.write_all_at(&wrong, at as u64).expect("the log is writable");
+}
+
+fn await_info(node: &Node, field: &str, expected: &str) {
+    wait_for(field, || (node.info(field)? == expected).then_some(()));
+}
+
+fn is_closed(client: &mut Client) -> bool {
+    client.receive().is_err_and(|error| error.kind() == std::io::ErrorKind::UnexpectedEof)
+}
+
+/// Two nodes that differ both stop serving while the third is down. When it is back, the wrong one is repaired and all give one answer.
+#[test]
+fn nodes_that_differ_stop_serving_and_heal() {
+    let mut cluster = Cluster::start(&["--request-timeout", "60000"]);
+    assert_eq!(said(&mut cluster.nodes[0].client(), "SET key right"), "OK");
+    cluster.assert_equal();
+    let metrics_port = free_port();
+    cluster.nodes[0].kill();
+    cluster.nodes[0].restart_once_with(&["--metrics-port", &metrics_port.to_string()]);
+    let [mut writer, mut stale, mut blocked, mut subscriber, mut caching, mut watcher] =
+        [(); 6].map(|()| cluster.nodes[0].client());
+    assert_eq!(said(&mut stale, "CLIENT CONSISTENCY stale"), "OK");
+    assert_eq!(said(&mut subscriber, "SUBSCRIBE news"), "[subscribe news 1]");
+    said(&mut caching, "HELLO 3");
+    assert_eq!(said(&mut caching, "CLIENT TRACKING on"), "OK");
+    assert_eq!(said(&mut watcher, "WATCH key"), "OK");
+    blocked.send(&["BLPOP", "queue", "0"]).expect("the connection holds");
+    await_info(&cluster.nodes[0], "blocked_clients", "1");
+
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    alter_log(cluster.dirs[1].path());
+    cluster.nodes[1].restart();
+    let refusal = wait_for("a write is refused", || {
+        Some(said(&mut writer, "INCR counter")).filter(|reply| reply.starts_with("-LOADING"))
+    });
+    assert!(refusal.contains("data differs") && refusal.contains("was not applied"), "{refusal}");
+    assert_eq!(said(&mut stale, "GET key"), refusal);
+    assert_eq!(said(&mut writer, "ACL SETUSER somebody"), refusal);
+    assert!(heard(&mut blocked).starts_with("-UNKNOWN"));
+    assert!([&mut blocked, &mut subscriber, &mut caching].into_iter().all(is_closed));
+    await_info(&cluster.nodes[1], "raft_disputed", "1");
+    assert_eq!(cluster.nodes[0].info("loading").as_deref(), Some("1"));
+    let (status, reason) = told(metrics_port, "/readyz");
+    assert!(status == 503 && reason.contains("differs"), "{status} {reason}");
+    assert_eq!(value(&told(metrics_port, "/metrics").1, "steadfast_raft_disputed"), Some(1.0));
+
+    cluster.nodes[2].restart();
+    await_info(&cluster.nodes[1], "raft_repairs", "1");
+    assert_eq!(cluster.nodes[1].info("raft_divergences").as_deref(), Some("1"));
+    for node in &cluster.nodes {
+        assert_eq!(said(&mut node.client(), "GET key"), "right");
+    }
+    assert_eq!(said(&mut writer, "RPUSH queue job"), "1");
+    assert_eq!(said(&mut writer, "LLEN queue"), "1", "the closed connection no longer waits");
+    assert_eq!(said(&mut watcher, "MULTI"), "OK");
+    assert!(said(&mut watcher, "EXEC").starts_with("-EXECABORT"));
+    cluster.nodes[1].kill();
+    cluster.nodes[1].restart();
+    assert_eq!(said(&mut cluster.nodes[1].client(), "GET key"), "right");
+}
