@@ -24,6 +24,7 @@
 //! Decoding borrows, never allocates more than the input holds, and never panics. Tests: `tests/laws.rs`, `fuzz`.
 
 pub mod name;
+mod requests;
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -32,6 +33,8 @@ use crate::access::DATABASES;
 use crate::commands::Renamed;
 use crate::settings::Settings;
 use crate::stamp::{Stamp, UnixMillis};
+
+pub use requests::{push_transaction, push_transaction_from, raise_latest};
 
 /// Version of the entry format.
 pub const ENTRY_VERSION: u8 = 1;
@@ -384,33 +387,6 @@ pub fn push_unblock(
             Unblock::Timeout => 1,
             Unblock::Error => 2,
         });
-    });
-}
-
-/// Appends a request that is a transaction: its preconditions, then its calls as (database, argv).
-pub fn push_transaction(
-    batch: &mut Vec<u8>,
-    client: u64,
-    latest: UnixMillis,
-    watched: &[Watched],
-    calls: &[(u8, Vec<Vec<u8>>)],
-) {
-    framed(batch, |batch| {
-        batch.push(2);
-        batch.extend_from_slice(&client.to_le_bytes());
-        batch.extend_from_slice(&latest.0.to_le_bytes());
-        put_length(batch, watched.len());
-        for watch in watched {
-            batch.push(watch.db);
-            batch.push(u8::from(watch.present));
-            batch.extend_from_slice(&watch.revision.to_le_bytes());
-            put_length(batch, watch.key.len());
-            batch.extend_from_slice(&watch.key);
-        }
-        put_length(batch, calls.len());
-        for (db, argv) in calls {
-            put_call(batch, *db, argv);
-        }
     });
 }
 

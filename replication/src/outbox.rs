@@ -1,11 +1,14 @@
 //! The own gateway's parcels on their way to the leader. A parcel stays until the state machine has passed it, and is sent
-//! again, byte for byte the same, whenever the leader changes or nothing was passed for a while.
+//! again, byte for byte the same, whenever the leader changes or nothing was passed for a while. Only a window of them is sent
+//! at a time, so that a large request neither overflows the link's queue nor is resent as a whole.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
+
+use crate::gateway::PARCELS_WINDOW_BYTES;
 
 /// Ticks without progress after which everything is sent again.
 const RESEND_TICKS: u64 = 10;
@@ -51,9 +54,17 @@ impl Outbox {
             self.sent = self.passed + u64::from(is_planted(Canary::ResendSkipsOne));
             self.moved_at = tick;
         }
-        let unsent = self.parcels.iter().filter(|(sequence, _)| *sequence > self.sent);
-        let parcels: Vec<Bytes> = unsent.map(|(_, op)| op.clone()).collect();
-        self.sent = self.parcels.back().map_or(self.sent, |(sequence, _)| self.sent.max(*sequence));
+        let (mut parcels, mut bytes) = (Vec::new(), 0);
+        for (sequence, op) in &self.parcels {
+            if bytes >= PARCELS_WINDOW_BYTES {
+                break;
+            }
+            bytes += op.len();
+            if *sequence > self.sent {
+                self.sent = *sequence;
+                parcels.push(op.clone());
+            }
+        }
         (again && !self.registered, parcels)
     }
 }
@@ -84,5 +95,17 @@ mod tests {
         assert_eq!(outbox.due(2, 6, 15), (false, parcels(4..=4)));
         outbox.passed(4, true, 16);
         assert_eq!(outbox.due(2, 6, 99), (false, vec![]));
+    }
+
+    /// The parts of a large request are sent, and resent, one window at a time.
+    #[test]
+    fn only_a_window_is_sent() {
+        let mut outbox = Outbox::default();
+        let part = Bytes::from(vec![0; PARCELS_WINDOW_BYTES / 4]);
+        (1..=10).for_each(|sequence| outbox.push(sequence, part.clone()));
+        assert_eq!(outbox.due(1, 5, 0).1.len(), 4);
+        outbox.passed(3, true, 1);
+        assert_eq!(outbox.due(1, 5, 1).1.len(), 3);
+        assert_eq!(outbox.due(2, 6, 2).1.len(), 4, "a new leader");
     }
 }

@@ -7,6 +7,8 @@ use std::net::IpAddr;
 use steadfast_core::acl::{Context, Denied};
 use steadfast_core::reply::Reply;
 
+/// The longest key, user name and client description that an entry keeps.
+const TEXT_BYTES_MAX: usize = 2048;
 /// Entries that tell of the same become one within this time.
 const SAME_MS: u64 = 60_000;
 /// Entries that are looked at for that.
@@ -86,7 +88,13 @@ pub struct AclLog {
 
 impl AclLog {
     /// Notes a refusal, in `length` entries at the most.
-    pub fn note(&mut self, refused: Refused, now_ms: u64, length: usize) {
+    pub fn note(&mut self, mut refused: Refused, now_ms: u64, length: usize) {
+        for text in [&mut refused.object, &mut refused.user] {
+            text.truncate(TEXT_BYTES_MAX);
+            text.shrink_to_fit();
+        }
+        refused.client.truncate(refused.client.floor_char_boundary(TEXT_BYTES_MAX));
+        refused.client.shrink_to_fit();
         let count = match refused.reason.name() {
             "auth" => &mut self.counts.auth,
             "key" => &mut self.counts.keys,

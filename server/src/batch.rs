@@ -14,7 +14,9 @@ use steadfast_core::mark::{self, Mark};
 use steadfast_replication::gateway::PARCEL_BYTES_MAX;
 
 /// Room for requests that stays when they have gone: a huge one leaves no huge buffer behind.
-const OPEN_BYTES_KEPT: usize = 16 * PARCEL_BYTES_MAX;
+const OPEN_BYTES_KEPT: usize = 8 * PARCEL_BYTES_MAX;
+/// The parts of a large request that share an allocation. It is large enough for the allocator to return it to the system when it is freed.
+const PARTS_PER_ALLOCATION: usize = 16;
 
 /// Batches under way and requests waiting for a number.
 #[derive(Debug)]
@@ -27,6 +29,10 @@ pub(crate) struct Batches<O> {
     parcels_inflight: usize,
     bytes_inflight: usize,
     next_sequence: u64,
+    /// The last sequence number that was applied.
+    passed: u64,
+    /// The requests in `numbered`.
+    requests_inflight: usize,
 }
 
 #[derive(Debug)]
@@ -82,6 +88,8 @@ impl<O> Batches<O> {
             parcels_inflight: 0,
             bytes_inflight: 0,
             next_sequence: 1,
+            passed: 0,
+            requests_inflight: 0,
         }
     }
 
@@ -134,9 +142,25 @@ impl<O> Batches<O> {
         self.bytes_inflight
     }
 
+    /// The memory of all requests that are not applied yet. Waiting requests count twice, because numbering copies them.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let first = self.next_sequence - self.parcels_inflight as u64;
+        let applied_parts =
+            (self.passed.min(self.last_sequence()) + 1).saturating_sub(first) as usize;
+        let freed = (applied_parts - applied_parts % PARTS_PER_ALLOCATION) * PARCEL_BYTES_MAX;
+        let owners = (self.waiting.len() + self.requests_inflight) * size_of::<Waiting<O>>();
+        2 * self.waiting_bytes() + self.bytes_inflight.saturating_sub(freed) + owners
+    }
+
     /// Numbers waiting requests as one batch of at most one parcel, or, if the first request alone is larger than a
-    /// parcel, as the parts of that one; hands the parcels to `emit`. Does nothing if none waits.
-    pub(crate) fn number(&mut self, origin: Origin, mut emit: impl FnMut(u64, Bytes)) {
+    /// parcel, as the parts of that one; hands the parcels to `emit`. Does nothing if none waits. `finish` may change each request
+    /// for the last time.
+    pub(crate) fn number(
+        &mut self,
+        origin: Origin,
+        finish: impl Fn(&mut [u8]),
+        mut emit: impl FnMut(u64, Bytes),
+    ) {
         let Some(first) = self.waiting.front() else { return };
         let (mut bytes, mut count) = (first.bytes, 1);
         for request in self.waiting.iter().skip(1) {
@@ -146,8 +170,13 @@ impl<O> Batches<O> {
             bytes += request.bytes;
             count += 1;
         }
-        let owners = self.waiting.drain(..count).map(|w| Some((w.deadline, w.owner))).collect();
-        let open = std::mem::take(&mut self.open);
+        let (mut open, mut at) = (std::mem::take(&mut self.open), self.start);
+        let owners = self.waiting.drain(..count).map(|request| {
+            finish(&mut open[at..at + request.bytes]);
+            at += request.bytes;
+            Some((request.deadline, request.owner))
+        });
+        let owners = owners.collect();
         self.hand_out(origin, &open[self.start..self.start + bytes], owners, &mut emit);
         self.open = open;
         self.forget(bytes);
@@ -186,28 +215,32 @@ impl<O> Batches<O> {
     ) {
         let bytes = batch.len();
         let pieces = bytes.div_ceil(PARCEL_BYTES_MAX).max(1);
-        for (at, piece) in batch.chunks(PARCEL_BYTES_MAX).enumerate() {
-            let part = match (pieces, at + 1 == pieces) {
-                (1, _) => Part::Whole,
-                (_, true) => Part::Last,
-                (_, false) => Part::More,
-            };
-            let op = entry::encode_parcel(
-                origin.node,
-                origin.incarnation,
-                self.next_sequence,
-                part,
-                piece,
-            );
-            emit(self.next_sequence, Bytes::from(op));
-            self.next_sequence += 1;
-        }
-        if pieces > 1 {
+        let Origin { node, incarnation } = origin;
+        let (first, last_sequence) = (self.next_sequence, self.last_sequence() + pieces as u64);
+        if pieces == 1 {
+            emit(first, entry::encode_parcel(node, incarnation, first, Part::Whole, batch).into());
+        } else {
             mark::reached(Mark::BatchInParcels);
+            let mut sequences = first..=last_sequence;
+            for group in batch.chunks(PARTS_PER_ALLOCATION * PARCEL_BYTES_MAX) {
+                let (mut ops, mut lengths) =
+                    (Vec::with_capacity(group.len() + PARCEL_BYTES_MAX), Vec::new());
+                for (piece, sequence) in group.chunks(PARCEL_BYTES_MAX).zip(&mut sequences) {
+                    let part = if sequence == last_sequence { Part::Last } else { Part::More };
+                    let op = entry::encode_parcel(node, incarnation, sequence, part, piece);
+                    ops.extend_from_slice(&op);
+                    lengths.push((sequence, op.len()));
+                }
+                let mut ops = Bytes::from(ops);
+                lengths
+                    .into_iter()
+                    .for_each(|(sequence, length)| emit(sequence, ops.split_to(length)));
+            }
         }
+        self.next_sequence = last_sequence + 1;
+        self.requests_inflight += owners.len();
         self.parcels_inflight += pieces;
         self.bytes_inflight += bytes;
-        let last_sequence = self.next_sequence - 1;
         let batch_facts = Numbered { last_sequence, parcels: pieces, bytes, owners, settled: 0 };
         self.numbered.push_back(batch_facts);
     }
@@ -222,10 +255,12 @@ impl<O> Batches<O> {
     /// The state machine has passed everything up to `sequence`: forgets those batches.
     /// Whoever is still owed an answer then (an install skipped the replies) is handed to `unanswered`.
     pub(crate) fn passed(&mut self, sequence: u64, mut unanswered: impl FnMut(O)) {
+        self.passed = sequence;
         while self.numbered.front().is_some_and(|batch| batch.last_sequence <= sequence) {
             let Some(batch) = self.numbered.pop_front() else { return };
             self.parcels_inflight -= batch.parcels;
             self.bytes_inflight -= batch.bytes;
+            self.requests_inflight -= batch.owners.len();
             batch.owners.into_iter().flatten().for_each(|(_, owner)| unanswered(owner));
         }
     }
@@ -270,6 +305,7 @@ impl<O> Batches<O> {
                 self.next_sequence = last.last_sequence + 1 - last.parcels as u64;
                 self.parcels_inflight -= last.parcels;
                 self.bytes_inflight -= last.bytes;
+                self.requests_inflight -= last.owners.len();
             }
         }
     }
@@ -311,7 +347,7 @@ mod tests {
     /// Numbers once; answers (sequence, bytes) of the parcels.
     fn number(batches: &mut Batches<u32>) -> Vec<(u64, usize)> {
         let mut parcels = Vec::new();
-        batches.number(ORIGIN, |sequence, op| parcels.push((sequence, op.len())));
+        batches.number(ORIGIN, |_| (), |sequence, op| parcels.push((sequence, op.len())));
         parcels
     }
 
@@ -386,12 +422,30 @@ mod tests {
         let last = |batches: &Batches<u8>| batches.open.last().map(std::ptr::from_ref);
         for owner in 0..100 {
             let before = last(&batches);
-            batches.number(ORIGIN, |_, op| assert!(op.ends_with(&vec![owner; BYTES])));
+            batches.number(ORIGIN, |_| (), |_, op| assert!(op.ends_with(&vec![owner; BYTES])));
             assert_eq!(batches.waiting_bytes(), usize::from(99 - owner) * BYTES);
             moved += if last(&batches) == before { 0 } else { batches.waiting_bytes() };
         }
         assert!(moved <= 100 * BYTES, "{moved}");
         assert!(batches.open.capacity() <= OPEN_BYTES_KEPT);
+    }
+
+    /// The memory of a large request is released as its parts are applied.
+    #[test]
+    fn applied_parts_are_not_charged() {
+        const GROUP_BYTES: usize = PARTS_PER_ALLOCATION * PARCEL_BYTES_MAX;
+        let mut batches = Batches::new();
+        let groups = |batches: &Batches<u32>| batches.memory_bytes() / GROUP_BYTES;
+        push(&mut batches, 1, 1, 2 * GROUP_BYTES);
+        assert_eq!(groups(&batches), 4);
+        let sequences = number(&mut batches).into_iter().map(|(sequence, _)| sequence);
+        assert!(sequences.eq(1..=32));
+        for (passed, left) in [(15, 2), (16, 1), (31, 1)] {
+            batches.passed(passed, drop);
+            assert_eq!(groups(&batches), left);
+        }
+        batches.passed(32, drop);
+        assert_eq!(batches.memory_bytes(), 0);
     }
 
     /// After an install the state may have passed batches whose replies never came by.

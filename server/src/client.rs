@@ -4,30 +4,47 @@
 //! into the output while nothing is owed before it; otherwise it takes its place in the line. Reads that cannot run yet
 //! stand in the line with their argv, so that a write behind them can take them along into its batch.
 
+mod exec_plan;
+mod output;
+
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
 
 use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::entry::NODE_ITSELF;
 use steadfast_core::error::ReplyError;
 use steadfast_core::mark::{self, Mark};
 use steadfast_core::reply::Reply;
 use steadfast_core::stamp::UnixMillis;
 
+use crate::backpressure::Turn;
+use crate::budget::Account;
 use crate::dump::Dump;
 use crate::output_limit::OutputLimit;
+use crate::packed::PackedCommands;
 use crate::permission::UserName;
 use crate::pubsub::is_subscription;
-use crate::resp::{Protocol, encode};
+use crate::refusal;
+use crate::resp::Protocol;
 use crate::session::{Consistency, Session, Usage};
+
+pub(crate) use exec_plan::{ExecPlan, Planned};
 
 /// Replies owed at the most before the connection's input is left unread: a pipeline's depth is bounded by it.
 pub(crate) const LINE_PLACES_MAX: usize = 16 * 1024;
 /// Unsent output above which no further command of the connection is run.
 pub(crate) const OUTPUT_BYTES_PAUSE: usize = 1 << 20;
-/// The same for who has not authenticated: anybody can connect as often as there is room for clients.
+/// The same while more than half of the memory budget for clients is used.
+const OUTPUT_BYTES_PAUSE_SHORT: usize = 16 << 10;
+/// The same for who has not authenticated: anybody can connect as often as there is room for clients. It holds for all clients while the
+/// budget is exhausted.
 const OUTPUT_BYTES_PAUSE_STRANGER: usize = 1 << 10;
+
+/// The memory of reads that have not run, above which no further command of the connection is run.
+const READ_BYTES_PAUSE: usize = 1 << 20;
 
 /// Replies that a client may leave untaken before its connection ends: more than any single one can be.
 pub(crate) const UNTAKEN_BYTES_MAX: usize = 1 << 30;
@@ -50,7 +67,7 @@ pub(crate) struct WaitingRead {
     pub(crate) db: usize,
     /// Who asks.
     pub(crate) user: UserName,
-    pub(crate) argv: Vec<Vec<u8>>,
+    pub(crate) command: PackedCommands,
     /// What it may miss.
     pub(crate) consistency: Consistency,
     /// What is done when its turn has come.
@@ -61,6 +78,13 @@ pub(crate) struct WaitingRead {
     pub(crate) index: Option<u64>,
     /// What it was last found to wait for.
     pub(crate) tick: Option<AwaitedTick>,
+}
+
+impl WaitingRead {
+    /// The memory of the read, including its entry in the read round.
+    const fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.command.bytes() + 64
+    }
 }
 
 /// What a read that has waited is for.
@@ -85,33 +109,16 @@ pub(crate) struct AwaitedTick {
     pub(crate) clock: UnixMillis,
 }
 
-/// An EXEC with commands that this node answers itself. They run only once the state machine has said that the transaction
-/// ran: a watched key that changed, or a refusal, must leave the connection and the node as they were.
-#[derive(Debug, Default)]
-pub(crate) struct ExecPlan {
-    /// For each queued command, in order, where it runs.
-    pub(crate) calls: Vec<Planned>,
-    /// Whether the reply of the last one is all that is answered (RESET).
-    pub(crate) answers_last: bool,
-}
-
-/// Where a queued command runs.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Planned {
-    /// In the log.
-    Logged,
-    /// Here, by these words.
-    Here(Vec<Vec<u8>>),
-    /// Here, behind a part of it that went into the log and was not refused there.
-    Behind(Vec<Vec<u8>>),
-}
-
 /// One client.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) id: u64,
     pub(crate) session: RefCell<Session>,
     pub(crate) line: RefCell<Line>,
+    /// The memory that is charged to it.
+    pub(crate) account: Rc<Account>,
+    /// Whether it may add to a full queue, because it was parked and its turn has come.
+    pub(crate) turn: Cell<Turn>,
     /// The ticket of a command that may wait for a key, until what becomes of it is known. It may be known in the state, and not here.
     pub(crate) may_wait: Cell<Option<u64>>,
     /// Where that one stands among those that wait.
@@ -142,7 +149,17 @@ pub(crate) struct Line {
     pub(crate) output: Vec<u8>,
     /// Bytes of it that have left.
     pub(crate) sent: usize,
+    account: Rc<Account>,
     places: VecDeque<Place>,
+    /// The memory of the reads that have not run, and of the plan of an EXEC.
+    read_bytes: usize,
+    plan_bytes: usize,
+    /// The connection's unread input. The output may grow as large, so that a client that sends without reading costs the least memory.
+    pub(crate) backlog_bytes: usize,
+    /// Its next command waits for room in the queue of requests for the log.
+    pub(crate) parked: bool,
+    /// The connection was closed to free memory.
+    pub(crate) evicted: bool,
     /// Ticket of the first place. Tickets count all commands that took a place, ever.
     first: u64,
     /// Places in the line that are in a batch.
@@ -187,11 +204,14 @@ pub(crate) struct Line {
 }
 
 impl Client {
-    pub(crate) fn new(session: Session) -> Self {
+    pub(crate) fn new(session: Session, account: Account) -> Self {
+        let account = Rc::new(account);
         Self {
             id: session.id,
             session: RefCell::new(session),
-            line: RefCell::new(Line::default()),
+            line: RefCell::new(Line { account: Rc::clone(&account), ..Line::default() }),
+            account,
+            turn: Cell::new(Turn::None),
             may_wait: Cell::new(None),
             waits_at: Cell::new(None),
             awaits: Cell::new(false),
@@ -207,6 +227,27 @@ impl Client {
 }
 
 impl Client {
+    /// Updates the charge for the session, and closes the connection if it does not fit.
+    pub(crate) fn charge_session(&self) {
+        let bytes = self.session.borrow().memory_bytes(&[]);
+        if !self.gone.get() && !self.account.set_session(bytes) {
+            self.line.borrow_mut().evict();
+        }
+    }
+
+    /// Whether the connection may be closed to free memory for others. That excludes the client whose command is running.
+    pub(crate) fn is_evictable(&self) -> bool {
+        let is_spared = self.session.try_borrow().map_or(true, |session| session.no_evict);
+        !is_spared && self.id != NODE_ITSELF && self.line.try_borrow_mut().is_ok()
+    }
+
+    /// Answers a protocol error, and closes the connection after all replies are sent.
+    pub(crate) fn close_with(&self, error: ReplyError) {
+        let mut line = self.line.borrow_mut();
+        line.answer(self.session.borrow().protocol, &Reply::Error(error));
+        line.closing = true;
+    }
+
     /// A command that begins or ends subscriptions has been sent on.
     pub(crate) fn begins_subscribing(&self) {
         self.subscriber.set(true);
@@ -234,17 +275,22 @@ impl Client {
 }
 
 impl Line {
-    /// A reply that is known now.
+    /// A reply that is known now, of a command that changed no data. If it does not fit into memory, an error takes its place.
     pub(crate) fn answer(&mut self, protocol: Protocol, reply: &Reply<'_>) {
         if let Reply::Error(error) = reply {
             self.keep_error(error);
         }
-        if self.places.is_empty() || is_planted(Canary::KnownRepliesOvertake) {
-            encode(reply, protocol, &mut self.output);
-        } else {
-            let bytes = self.hold(protocol, reply);
-            self.places.push_back(Place::Ready(bytes));
+        let is_next = self.places.is_empty() || is_planted(Canary::KnownRepliesOvertake);
+        let fits =
+            if is_next { self.append(protocol, reply) } else { self.append_last(protocol, reply) };
+        if !fits && !self.overrun {
+            self.answer(protocol, &Reply::Error(refusal::NO_MEMORY_FOR_REPLY));
         }
+    }
+
+    /// Adds a reply after all that are still owed. Returns false if it does not fit.
+    fn append_last(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
+        self.hold(protocol, reply).map(|bytes| self.places.push_back(Place::Ready(bytes))).is_some()
     }
 
     #[cold]
@@ -264,11 +310,13 @@ impl Line {
         if self.deaf || self.overrun {
             return;
         }
-        if self.executing {
-            let bytes = self.hold(protocol, message);
-            self.places.push_back(Place::Ready(bytes));
+        let fits = if self.executing {
+            self.append_last(protocol, message)
         } else {
-            encode(message, protocol, &mut self.output);
+            self.append_message(protocol, message)
+        };
+        if !fits {
+            self.evict();
         }
         self.bound(limit, now);
         self.wake();
@@ -313,7 +361,13 @@ impl Line {
     /// The connection ends, or is gone. Its output may be large, and is nobody's any more.
     pub(crate) fn abandon(&mut self) {
         self.overrun = true;
-        (self.output, self.sent) = (Vec::new(), 0);
+        (self.output, self.sent, self.held_bytes) = (Vec::new(), 0, 0);
+        for place in &mut self.places {
+            if let Place::Ready(bytes) = place {
+                *bytes = Vec::new();
+            }
+        }
+        self.recharge();
     }
 
     /// Its client is told nothing from here on that others hear: the connection ends once it has what it is owed.
@@ -347,23 +401,20 @@ impl Line {
         self.release();
     }
 
-    /// Encodes a reply that has to wait for earlier ones.
-    fn hold(&mut self, protocol: Protocol, reply: &Reply<'_>) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        if !self.overrun {
-            encode(reply, protocol, &mut bytes);
-            self.held_bytes += bytes.len();
-            self.overrun = self.held_bytes + self.unsent() > UNTAKEN_BYTES_MAX;
-        }
-        bytes
-    }
-
     /// Takes a place in the line; answers its ticket.
     pub(crate) fn stand(&mut self, place: Place) -> u64 {
         match &place {
             Place::Ready(_) => {}
-            Place::Batched { .. } => self.batched += 1,
-            Place::Read(_) => self.reads += 1,
+            Place::Batched { exec: None, .. } => self.batched += 1,
+            Place::Batched { exec: Some(plan), .. } => {
+                self.batched += 1;
+                self.plan_bytes += plan.memory_bytes();
+            }
+            Place::Read(read) => {
+                self.reads += 1;
+                self.read_bytes += read.memory_bytes();
+                self.recharge();
+            }
         }
         self.places.push_back(place);
         self.first + self.places.len() as u64 - 1
@@ -417,6 +468,7 @@ impl Line {
             }
             Place::Read(read) => {
                 self.reads -= 1;
+                self.read_bytes -= read.memory_bytes();
                 (read.protocol, read.purpose == Purpose::Watch)
             }
         };
@@ -424,14 +476,17 @@ impl Line {
         if at == 0 {
             self.places.pop_front();
             self.first += 1;
-            if !self.overrun {
-                encode(reply, protocol, &mut self.output);
+            if !self.overrun && !self.append(protocol, reply) {
+                self.evict(); // an error would say that the write was not applied
             }
             self.release();
         } else {
             let bytes = self.hold(protocol, reply);
+            if bytes.is_none() && !self.overrun {
+                self.evict();
+            }
             if let Some(place) = self.places.get_mut(at) {
-                *place = Place::Ready(bytes);
+                *place = Place::Ready(bytes.unwrap_or_default());
             }
         }
         self.overrun |= self.unsent() + self.held_bytes > UNTAKEN_BYTES_MAX;
@@ -445,14 +500,14 @@ impl Line {
 
     /// Moves known replies from the head of the line into the output.
     fn release(&mut self) {
-        while let Some(Place::Ready(bytes)) = self.places.front() {
-            self.held_bytes -= bytes.len();
-            self.output.extend_from_slice(bytes);
+        while let Some(Place::Ready(bytes)) = self.places.front_mut() {
+            let bytes = std::mem::take(bytes);
             self.places.pop_front();
+            self.append_held(bytes);
             self.first += 1;
         }
         if self.places.is_empty() {
-            (self.stalled, self.subscribing) = (false, false);
+            (self.stalled, self.subscribing, self.plan_bytes) = (false, false, 0);
             self.kept.clear();
         }
     }
@@ -470,7 +525,10 @@ impl Line {
 
     /// The read at the head of the line has run, and what it is owed comes later. Answers its ticket.
     pub(crate) fn await_head(&mut self) -> u64 {
-        if let Some(place @ Place::Read(_)) = self.places.front_mut() {
+        if let Some(place) = self.places.front_mut()
+            && let Place::Read(read) = place
+        {
+            self.read_bytes -= read.memory_bytes();
             *place = Place::Batched { protocol: Protocol::Resp2, exec: None };
             self.reads -= 1;
             self.batched += 1;
@@ -509,20 +567,26 @@ impl Line {
         run: impl FnOnce(&WaitingRead) -> Option<Reply<'m>>,
     ) -> bool {
         let Some(Place::Read(read)) = self.places.front() else { return false };
-        if read.index.is_none_or(|index| index > applied) {
+        if read.index.is_none_or(|index| index > applied) || self.overrun {
             return false;
         }
-        if self.unsent() >= OUTPUT_BYTES_PAUSE && !is_planted(Canary::OutputUnbounded) {
+        if self.is_output_full() {
             self.paused = true;
             mark::reached(Mark::OutputPaused);
             return false;
         }
         let Some(reply) = run(read) else { return false };
-        encode(&reply, read.protocol, &mut self.output);
+        let (protocol, read_bytes) = (read.protocol, read.memory_bytes());
+        if !self.append_read(protocol, &reply) {
+            self.paused = true;
+            return false;
+        }
+        self.read_bytes -= read_bytes;
         self.places.pop_front();
         self.first += 1;
         self.reads -= 1;
         self.release();
+        self.recharge();
         true
     }
 
@@ -533,9 +597,12 @@ impl Line {
         }
     }
 
-    /// Whether reads were held up by output that has left since: they are to be run again.
+    /// Whether reads were held up by output that has left since, or by a lack of memory: they are to be run again.
     pub(crate) fn resumes(&mut self) -> bool {
-        self.unsent() < OUTPUT_BYTES_PAUSE && std::mem::take(&mut self.paused)
+        self.paused
+            && !self.is_output_full()
+            && !self.account.is_waiting()
+            && std::mem::take(&mut self.paused)
     }
 
     /// Whether the ticket stands for a read that has not run. It may have run, or gone into a batch.
@@ -582,18 +649,19 @@ impl Line {
                 self.batched += 1;
             }
         }
-        self.reads = 0;
+        (self.reads, self.read_bytes) = (0, 0);
     }
 
     /// Looks whether the connection has done nothing since the last look: then it gives its buffers back, and ends if that has been so for
     /// longer than `patience`.
     pub(crate) fn rest_if_idle(&mut self, now: Duration, patience: Option<Duration>) {
-        let idle = !std::mem::take(&mut self.active);
+        let idle = !std::mem::take(&mut self.active) && !self.parked && !self.account.is_waiting();
         if !idle {
             self.active_at = now;
         }
         if idle && self.places.is_empty() && self.output.is_empty() {
             (self.output, self.places) = (Vec::new(), VecDeque::new());
+            self.recharge();
             if patience.is_some_and(|patience| now.saturating_sub(self.active_at) > patience) {
                 self.closing = true;
                 self.wake();
@@ -619,14 +687,43 @@ impl Line {
     }
 
     /// Whether the connection may run a further command now.
+    #[inline]
     pub(crate) fn is_open(&self) -> bool {
-        let unsent_max =
-            if self.stranger { OUTPUT_BYTES_PAUSE_STRANGER } else { OUTPUT_BYTES_PAUSE };
         !self.stalled
             && !self.closing
             && !self.overrun
+            && !self.parked
+            && (self.places.is_empty() || self.may_owe_more())
+            && !self.is_output_full()
+    }
+
+    /// Whether another command may run while replies are owed.
+    fn may_owe_more(&self) -> bool {
+        !self.paused
             && self.places.len() < LINE_PLACES_MAX
-            && (self.unsent() < unsent_max || is_planted(Canary::OutputUnbounded))
+            && self.read_bytes < READ_BYTES_PAUSE
+            && !self.account.budget().is_exhausted()
+    }
+
+    /// Whether commands wait for the client to read its replies, and the node should accept more input meanwhile.
+    pub(crate) fn waits_for_client(&self) -> bool {
+        self.is_output_full() && !self.stranger && !self.closing
+    }
+
+    #[inline]
+    fn is_output_full(&self) -> bool {
+        let unsent = self.unsent();
+        if unsent < OUTPUT_BYTES_PAUSE_STRANGER || is_planted(Canary::OutputUnbounded) {
+            return false;
+        }
+        let bytes_max = if self.account.budget().is_plentiful() {
+            OUTPUT_BYTES_PAUSE
+        } else {
+            OUTPUT_BYTES_PAUSE_SHORT
+        };
+        unsent >= bytes_max.max(self.backlog_bytes)
+            || self.stranger
+            || self.account.budget().is_exhausted()
     }
 
     /// The same, if its client is a stranger from now on, or none.
@@ -650,37 +747,6 @@ impl Line {
             && !std::mem::replace(&mut self.is_woken, true)
         {
             waker.wake_by_ref();
-        }
-    }
-}
-
-impl ExecPlan {
-    /// Runs the local commands by `run`, in order, and puts their replies between those of the state machine.
-    pub(crate) fn carry_out(
-        self,
-        applied: Vec<Reply<'static>>,
-        mut run: impl FnMut(&[Vec<u8>]) -> Reply<'static>,
-    ) -> Reply<'static> {
-        let mut applied = applied.into_iter();
-        let mut next = || {
-            let lost = || Reply::Error(crate::refusal::unknown_outcome());
-            applied.next().unwrap_or_else(lost)
-        };
-        let replies = self.calls.into_iter().map(|call| match call {
-            Planned::Logged => next(),
-            Planned::Here(argv) => run(&argv),
-            Planned::Behind(argv) => match next() {
-                refused @ Reply::Error(_) => refused,
-                _ => run(&argv),
-            },
-        });
-        let mut replies: Vec<Reply<'static>> = replies.collect();
-        match replies.pop() {
-            Some(last) if self.answers_last => last,
-            last => {
-                replies.extend(last);
-                Reply::Array(replies)
-            }
         }
     }
 }

@@ -1,8 +1,10 @@
 //! What clients may take in this node's memory with what they send and do not take: one of them by itself (`client-query-buffer-limit`),
 //! and all together (`maxmemory-clients`). Beyond it connections end, as in Redis: that of the one, or those that take most until the
-//! rest fits.
+//! rest fits. These are Redis's optional limits. The limit that keeps the node within its memory is `crate::budget`, which this module
+//! keeps up to date.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use steadfast_core::entry::NODE_ITSELF;
 use steadfast_replication::ports::Clock;
@@ -74,6 +76,35 @@ fn excess<T>(mut all: Vec<(usize, bool, T)>, limit: u64) -> impl Iterator<Item =
 }
 
 impl<C: Clock> Shell<C> {
+    /// Tells the budget how much memory the data and the shared client state use, and offers free memory to waiting connections.
+    pub(crate) fn update_budget(&mut self) {
+        let budget = &self.budget;
+        // The size of a state that is being restored is not known yet.
+        let data = if self.restore.is_some() {
+            self.config.room_bytes()
+        } else {
+            self.machine.used_bytes() + self.machine.frozen_bytes()
+        };
+        budget.set_queue_bytes(self.batches.memory_bytes());
+        budget.grow_data(data);
+        if self.machine.unfreed() == 0 && budget.shrink_data(data) {
+            self.process.release_memory();
+        }
+        budget.set_tracking_bytes(self.tracking.table.memory_bytes());
+        budget.serve_waiters();
+    }
+
+    /// Ends the waits for memory that have lasted half of `request-timeout` while none was released.
+    pub(crate) fn expire_memory_waits(&self, elapsed: Duration) {
+        let holds_much =
+            self.batches.memory_bytes() > self.budget.limit() / 4 || self.backpressure.has_parked();
+        self.budget.expire_waiters(
+            elapsed,
+            self.config.request_timeout() / 2,
+            holds_much && !self.is_stalled(),
+        );
+    }
+
     /// Whether a client has sent more than it may without its being run, what it has queued for an EXEC counted in. It is in the log then.
     pub(crate) fn exceeds_query_limit(&mut self, client: &Client, unread: usize) -> bool {
         let limit = self.config.query_buffer_limit;

@@ -1,10 +1,13 @@
 //! One connection: bytes in, commands to the shell, replies out. One task a connection, and one poll function:
 //! run what has arrived, let the other connections of this turn do the same, write what may leave, read more. Nothing is
 //! buffered without end: while output or the line of owed replies is full, or a command stalls the line, input is left in the
-//! socket. A connection that waits with nothing unread has no input buffer: all connections of the thread pass one on.
+//! socket, unless its client may be unable to read before it has sent everything (`input`).
+//! A connection that waits with nothing unread has no input buffer: all connections of the thread pass one on.
+
+mod input;
+mod reader;
 
 use std::future::poll_fn;
-use std::io::ErrorKind;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::ops::Range;
 use std::pin::Pin;
@@ -15,27 +18,26 @@ use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::error::ReplyError;
 use steadfast_core::machine::PREFETCHED_KEYS_MAX;
 use steadfast_core::mark::{self, Mark};
-use steadfast_core::reply::Reply;
 use steadfast_replication::ports::Clock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::yield_now;
 
 use crate::activity::Traffic;
+use crate::backpressure::Turn;
 use crate::client::Client;
 use crate::lookahead::{PutOff, reads_key};
-use crate::resp::{Decoded, Decoder, TOO_LARGE, likely_keys};
+use crate::refusal;
+use crate::resp::{Decoded, Decoder, Limits, TOO_LARGE, likely_keys};
 use crate::session::Ends;
-use crate::shell::SharedShell;
+use crate::shell::{SharedShell, Shell};
+use input::{Reading, discard, lend_reader, refuse_request};
+pub(crate) use reader::{READ_BYTES, Reader};
 
-/// Bytes asked for in one read. Larger than most requests, so that a read that returns less says "nothing more".
-const READ_BYTES: usize = 16 * 1024;
 /// Output up to this length waits for the end of the turn.
 const OUTPUT_BYTES_HELD: usize = 16 * 1024;
 /// How often output goes behind all other tasks that are ready, if a write is under way whose reply may leave with it: a node on its own
 /// has written it by then, unless the disk is slow.
 const HOLDS_MAX: u32 = 8;
-/// Input that is taken from a client while a command of it may wait for a key.
-const WAITING_INPUT_MAX: usize = 1 << 20;
 /// Arguments of a command that are looked at without allocating.
 const ARGUMENTS_INLINE: usize = 8;
 
@@ -91,57 +93,6 @@ struct Connection<S, C: Clock> {
     ended: bool,
 }
 
-/// What input is read into and decoded with. Once all of it has been run nothing in it belongs to the connection.
-#[derive(Debug)]
-pub(crate) struct Reader {
-    decoder: Decoder,
-    /// What has been read and not yet run stands from `start` to `filled`.
-    input: Vec<u8>,
-    start: usize,
-    filled: usize,
-}
-
-impl Reader {
-    /// The one that was passed on, or a new one.
-    fn lent_by<C: Clock>(shell: &SharedShell<C>) -> Box<Self> {
-        let mut shell = shell.borrow_mut();
-        shell.spare_reader.take().unwrap_or_else(|| {
-            let decoder = Decoder::new(shell.config.limits());
-            Box::new(Self { decoder, input: Vec::new(), start: 0, filled: 0 })
-        })
-    }
-
-    /// Makes room for one read. A header may announce half a gigabyte: room is made for it as it arrives.
-    fn room(&mut self) -> &mut [u8] {
-        if self.start > 0 {
-            self.input.copy_within(self.start..self.filled, 0);
-            self.filled -= self.start;
-            self.start = 0;
-        }
-        let wanted = self.decoder.wanted_bytes(self.filled).min(self.filled);
-        let room = wanted.max(READ_BYTES);
-        if self.input.len() < self.filled + room.div_ceil(2) {
-            self.input.resize(self.filled + room, 0);
-        }
-        self.input.get_mut(self.filled..).unwrap_or_default()
-    }
-
-    /// Bytes that have not been run, and the room behind them.
-    fn usage(&self) -> (usize, usize) {
-        (self.filled - self.start, self.input.len() - self.filled)
-    }
-
-    /// All has been run: a huge request leaves no huge buffers behind.
-    fn trim(&mut self) {
-        (self.start, self.filled) = (0, 0);
-        if self.input.len() > 2 * READ_BYTES {
-            self.input.truncate(READ_BYTES);
-            self.input.shrink_to_fit();
-        }
-        self.decoder.trim();
-    }
-}
-
 impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
     fn new(shell: SharedShell<C>, stream: S, client: Rc<Client>) -> Self {
         let traffic = Rc::clone(&shell.borrow().activity.traffic);
@@ -151,9 +102,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
     /// Breaks when the connection ends, and continues when all others are to have their turn first.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         self.client.line.borrow_mut().sleep(context.waker());
-        if self.client.dump.borrow().is_some() {
-            return self.send_dump(context);
-        }
+        self.client.account.begin_poll();
+        let is_dump = self.client.dump.borrow().is_some();
+        let polled = if is_dump { self.send_dump(context) } else { self.poll_commands(context) };
+        self.client.account.end_poll();
+        polled
+    }
+
+    fn poll_commands(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         loop {
             let has_waited = self.take_up();
             let fresh = !has_waited && self.client.line.borrow().output.is_empty();
@@ -175,7 +131,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
             }
             let line = self.client.line.borrow();
             let (open, drained, owed) = (line.is_open(), line.output.is_empty(), !line.is_empty());
-            let closing = line.closing;
+            let (closing, waits_for_client) = (line.closing, line.waits_for_client());
             drop(line);
             if held_up && open {
                 continue; // output has left: commands that wait in the buffer can run
@@ -197,12 +153,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                     return Poll::Ready(Break(())); // nobody would hear what it gets
                 }
             }
-            if !open || self.ended {
+            if !open && !waits_for_client || self.ended {
                 self.rest();
                 return Poll::Pending; // output that can leave, or a reply that fills the line, wakes this task
             }
-            let is_idle = !owed && drained && self.unread() == 0;
-            match self.read(context) {
+            let is_idle =
+                !owed && drained && self.reader.as_ref().is_none_or(|reader| reader.is_empty());
+            match self
+                .read(context, if open { Reading::NextRequest } else { Reading::RestOfPipeline })
+            {
                 Poll::Ready(Ok(true)) if is_idle && self.put_off() => {
                     context.waker().wake_by_ref();
                     return Poll::Pending;
@@ -229,7 +188,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
             let Some(dump) = dump.as_mut().filter(|_| line.unsent() == 0) else {
                 return Poll::Pending; // the network wakes this task
             };
-            ready!(dump.poll_more(context, &mut line.output))
+            let more = ready!(dump.poll_more(context, &mut line.output, &self.client.account));
+            line.release_buffers();
+            more
         };
         if let Err(why) = &more {
             tracing::error!("a dump ends before its time: {why}. Nothing is lost");
@@ -248,8 +209,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
     /// Puts off input that the decoder has not seen, if that is worth it (`lookahead.rs`); whether it is.
     fn put_off(&mut self) -> bool {
         let Some(reader) = &mut self.reader else { return false };
-        let input = reader.input.get(reader.start..reader.filled).unwrap_or_default();
-        self.put_off = self.shell.borrow_mut().put_off(&self.client, input);
+        self.put_off = self.shell.borrow_mut().put_off(&self.client, reader.unread());
         if self.put_off.is_some() {
             reader.start = reader.filled;
             self.rest();
@@ -261,79 +221,76 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
     fn take_up(&mut self) -> bool {
         let Some(request) = &self.put_off else { return false };
         self.shell.borrow_mut().look_ahead();
-        let reader = self.reader.get_or_insert_with(|| Reader::lent_by(&self.shell));
+        let reader = self.reader.get_or_insert_with(|| lend_reader(&self.shell));
         ReadBuf::new(reader.room()).put_slice(request.bytes());
         reader.filled += request.bytes().len();
         self.put_off = None;
         true
     }
 
-    /// Passes the reader on if nothing is left in it.
-    fn rest(&mut self) {
-        if let Some(mut reader) = self.reader.take_if(|reader| reader.start == reader.filled) {
-            reader.trim();
-            self.shell.borrow_mut().spare_reader = Some(reader);
-        }
-        self.client.input.set(self.reader.as_ref().map_or((0, 0), |reader| reader.usage()));
-    }
-
     /// Runs the commands that have arrived whole, while the line is open; whether it was not open to the end.
     fn run_commands(&mut self) -> bool {
-        let Some(reader) = &mut self.reader else { return false };
+        let client = &self.client;
+        let Some(reader) = self.reader.as_mut().filter(|reader| reader.start < reader.filled)
+        else {
+            return false;
+        };
         let mut shell = self.shell.borrow_mut();
-        if reader.start < reader.filled {
-            shell.begin_commands();
-        }
+        shell.begin_commands();
+        client.line.borrow_mut().backlog_bytes = reader.usage().0;
         let mut count = 0_usize;
-        while reader.start < reader.filled {
+        let held_up = loop {
+            if reader.discard.is_some() && !discard(client, reader) || reader.start == reader.filled
+            {
+                break false;
+            }
             // Each time: the command before may have been AUTH, and CONFIG SET reaches open connections.
-            let stranger = shell.is_stranger(&self.client);
-            if !self.client.line.borrow_mut().is_open_to(stranger) {
-                break;
+            let stranger = shell.is_stranger(client);
+            if !client.line.borrow_mut().is_open_to(stranger) {
+                break true;
             }
             let rest = reader.input.get(reader.start..reader.filled).unwrap_or_default();
-            let is_early = stranger && !shell.knows_users();
-            reader.decoder.limit(shell.limits_of(stranger), stranger && !is_early);
-            match reader.decoder.decode(rest) {
-                Decoded::NeedMore => return false,
+            match decode(&shell, &mut reader.decoder, rest, stranger) {
+                Decoded::NeedMore => break false,
                 Decoded::Command { consumed } => {
+                    let is_large = consumed > READ_BYTES;
+                    if is_large && !reserve_copy(client, reader, consumed) {
+                        refuse_request(&mut shell, client, reader);
+                        continue;
+                    }
                     let source = reader.decoder.unquoted().unwrap_or(rest);
                     let ran = with_argv(source, reader.decoder.argv(), |argv| {
                         let leads_others =
                             count.is_multiple_of(PREFETCHED_KEYS_MAX) && consumed < rest.len();
                         if leads_others && !stranger && reads_key(argv) {
-                            let db = self.client.session.borrow().db;
+                            let db = client.session.borrow().db;
                             shell.machine.prefetch(likely_keys(rest).map(|key| (db, key)));
                         }
-                        let real =
-                            argv.first().and_then(|name| shell.real_name(&self.client, name));
-                        let rest = argv.get(1..).unwrap_or_default();
-                        let renamed = real.as_ref().map(|real| [&[&**real], rest].concat());
-                        let argv = renamed.as_deref().unwrap_or(argv);
-                        self.client.held_back.set(shell.holds_back(&self.client, argv));
-                        let waits = self.client.held_back.get() || self.client.awaits_replies(argv);
-                        if !waits {
-                            shell.run_command(&self.client, argv);
-                        }
-                        !waits
+                        let input_bytes = is_large.then(|| reader.held_bytes());
+                        run_unless_held(&mut shell, client, argv, input_bytes)
                     });
                     if !ran {
-                        self.client.line.borrow_mut().stalled = true; // it is decoded again
-                        break;
+                        break true; // it is decoded again
+                    }
+                    if is_large {
+                        reader.decoder.trim();
                     }
                     reader.start += consumed;
                     count += 1;
                 }
-                Decoded::Error(text) => {
-                    let text = if is_early && text == TOO_LARGE { shell.loading() } else { text };
-                    let protocol = self.client.session.borrow().protocol;
-                    let mut line = self.client.line.borrow_mut();
-                    line.answer(protocol, &Reply::Error(text));
-                    line.closing = true;
+                Decoded::Error(error) if error == refusal::NO_MEMORY_FOR_REQUEST => {
+                    refuse_request(&mut shell, client, reader);
                 }
+                Decoded::Error(error) => client.close_with(error),
             }
+        };
+        client.turn.set(Turn::None);
+        shell.budget.set_queue_bytes(shell.batches.memory_bytes());
+        if count > 0 && client.account.input() > 0 {
+            reader.release();
+            client.account.release_input(reader.held_bytes());
         }
-        reader.start < reader.filled
+        held_up
     }
 
     /// Puts this task behind all others that are ready before it writes its first output: so the replies of a turn leave
@@ -363,46 +320,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                 Poll::Ready(Ok(0) | Err(_)) => return Err(()),
                 Poll::Ready(Ok(written)) => {
                     line.sent += written;
+                    self.client.account.note_sent();
                     self.traffic.send(written);
                 }
-                Poll::Pending => {
-                    line.forget_sent();
-                    return Ok(());
-                }
+                Poll::Pending => break,
             }
         }
         line.forget_sent();
-        line.output.shrink_to(READ_BYTES);
+        line.release_buffers();
         Ok(())
-    }
-
-    /// Reads what comes while a command may wait for a key, and runs none of it: to see the end of a client that would be served for
-    /// nothing. False at that end.
-    fn read_waiting(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<bool>> {
-        if self.ended || self.unread() >= WAITING_INPUT_MAX {
-            return Poll::Pending;
-        }
-        self.read(context)
-    }
-
-    /// Reads once; false at the end of the stream.
-    fn read(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<bool>> {
-        let reader = self.reader.get_or_insert_with(|| Reader::lent_by(&self.shell));
-        let mut buffer = ReadBuf::new(reader.room());
-        let read = Pin::new(&mut self.stream).poll_read(context, &mut buffer);
-        let bytes = buffer.filled().len();
-        reader.filled += bytes;
-        if bytes > 0 {
-            self.traffic.receive(bytes);
-        }
-        let usage = reader.usage();
-        self.client.input.set(usage);
-        if usage.0 > READ_BYTES
-            && self.shell.borrow_mut().exceeds_query_limit(&self.client, usage.0)
-        {
-            return Poll::Ready(Err(ErrorKind::QuotaExceeded.into()));
-        }
-        read.map_ok(|()| bytes > 0)
     }
 }
 
@@ -420,6 +346,68 @@ impl<S, C: Clock> Drop for Connection<S, C> {
             }
         }
     }
+}
+
+/// Decodes the next command within the limits that hold for its client. The error for a request that is too large names the limit.
+#[inline]
+fn decode<C: Clock>(
+    shell: &Shell<C>,
+    decoder: &mut Decoder,
+    input: &[u8],
+    is_unauthenticated: bool,
+) -> Decoded {
+    let is_early = is_unauthenticated && !shell.knows_users();
+    let (limits, usable) = (shell.limits_of(is_unauthenticated), shell.budget.usable());
+    let request_bytes_max = limits.request_bytes_max.min(usable);
+    decoder.limit(Limits { request_bytes_max, ..limits }, is_unauthenticated && !is_early);
+    match decoder.decode(input) {
+        Decoded::Error(error) if error == TOO_LARGE && is_early => Decoded::Error(shell.loading()),
+        Decoded::Error(error) if error == TOO_LARGE && usable < limits.request_bytes_max => {
+            Decoded::Error(refusal::NO_MEMORY_FOR_REQUEST)
+        }
+        decoded => decoded,
+    }
+}
+
+/// Charges the copy that is made of a large request when it runs. Returns false if the copy does not fit. Most of it was already
+/// reserved, unless the request was read while earlier ones waited.
+#[cold]
+fn reserve_copy(client: &Client, reader: &Reader, request_bytes: usize) -> bool {
+    let total = reader.held_bytes() + request_bytes;
+    let extra = total.saturating_sub(client.account.input());
+    let fits = extra <= READ_BYTES || client.account.claim(extra);
+    if fits {
+        client.account.charge_input(total);
+    }
+    fits
+}
+
+/// Runs a command, unless it has to wait. Returns whether it ran. If `input_bytes` is given, the charge for input is first lowered to
+/// it, so that the command can use the memory that was reserved for its copy.
+#[inline]
+fn run_unless_held<C: Clock>(
+    shell: &mut Shell<C>,
+    client: &Rc<Client>,
+    argv: &[&[u8]],
+    input_bytes: Option<usize>,
+) -> bool {
+    let real = argv.first().and_then(|name| shell.real_name(client, name));
+    let rest = argv.get(1..).unwrap_or_default();
+    let renamed = real.as_ref().map(|real| [&[&**real], rest].concat());
+    let argv = renamed.as_deref().unwrap_or(argv);
+    client.held_back.set(shell.holds_back(client, argv));
+    if client.held_back.get() || client.awaits_replies(argv) {
+        client.line.borrow_mut().stalled = true;
+        return false;
+    }
+    if shell.parks(client, argv) {
+        return false;
+    }
+    if let Some(bytes) = input_bytes {
+        client.account.release_input(bytes);
+    }
+    shell.run_command(client, argv);
+    true
 }
 
 /// Calls `work` with the words of a command, without allocating for a short one.
@@ -446,6 +434,7 @@ mod tests {
 
     use steadfast_core::entry;
     use steadfast_core::machine::{Outcome, Sink};
+    use steadfast_core::reply::Reply;
     use steadfast_core::stamp::{Stamp, UnixMillis};
     use steadfast_replication::gateway::Status;
     use tokio::io::{DuplexStream, duplex};
@@ -457,7 +446,6 @@ mod tests {
     use crate::config::Config;
     use crate::lookahead::KEYS_MIN;
     use crate::resp::Protocol;
-    use crate::shell::Shell;
     use crate::surroundings::LuaSurroundings;
     use crate::turns;
 

@@ -17,17 +17,25 @@ use steadfast_replication::ports::Clock;
 use crate::activity::Running;
 use crate::client::{Client, ExecPlan, Place, Planned, Purpose, WaitingRead};
 use crate::commands::{Found, LocalHandler, LocalOutcome, find, selected_database};
+use crate::packed::PackedCommands;
 use crate::permission::UserName;
 use crate::pubsub::{is_for_subscribers, is_subscription, pong};
 use crate::refusal;
 use crate::replies::EXEC;
-use crate::resp::Protocol;
-use crate::session::{Consistency, QueuedCall};
+use crate::resp::{Protocol, encoded_bytes_max};
+use crate::session::Consistency;
 use crate::shell::Shell;
 use crate::surroundings::{contain_no_op, contain_read};
 
 /// Commands that make room and are therefore taken even when the disk is full.
 const MAKES_ROOM: [&str; 4] = ["DEL", "UNLINK", "FLUSHDB", "FLUSHALL"];
+
+/// The memory that a node-local command may use for each byte of its arguments, and for each argument. Handlers copy their arguments, and
+/// errors quote them.
+const LOCAL_BYTES_PER_BYTE: usize = 8;
+const LOCAL_BYTES_PER_ARGUMENT: usize = 256;
+/// The size of a reply tree that describes one command with its subcommands.
+const DESCRIPTION_BYTES: usize = 64 << 10;
 
 /// What the gate has to know of the session, read once.
 #[allow(clippy::struct_excessive_bools)] // each is a fact of its own
@@ -91,6 +99,9 @@ impl<C: Clock> Shell<C> {
             if self.is_guarded(&facts.user) {
                 self.permit(client, found, argv, Context::Toplevel)?;
             }
+            if matches!(found, Found::Local(_)) || facts.at_sentinel {
+                self.admit_local(found, argv)?;
+            }
             Ok(found)
         });
         match answered {
@@ -109,21 +120,45 @@ impl<C: Clock> Shell<C> {
                 answer(client, &facts, &pong(argv));
             }
             Ok(Found::Core(spec)) => self.route(client, &facts, spec, argv),
-            Ok(Found::Local(spec)) => self.run_local(client, &facts, spec, argv),
-            Err(error) if argv.first().is_some_and(is_exec) => {
-                client.session.borrow_mut().discard(); // an EXEC ends its transaction, whatever is wrong with it
-                answer(client, &facts, &Reply::Error(refusal::exec_aborted_by(&error)));
+            Ok(Found::Local(spec)) => {
+                self.run_local(client, &facts, spec, argv);
+                if !matches!(spec.handler, LocalHandler::Watch) {
+                    client.charge_session(); // WATCH charges its keys ahead, because it may run later
+                }
             }
-            Err(_) if is_http(argv) => {
-                self.figures.cut_off_http(self.clock.monotonic());
-                client.line.borrow_mut().abandon(); // it is told nothing
-            }
-            Err(error) => {
-                self.figures.answered_by(&error);
-                client.session.borrow_mut().fail_multi();
-                answer(client, &facts, &Reply::Error(error));
-            }
+            Err(error) => self.refuse_command(client, &facts, argv, error),
         }
+    }
+
+    /// Answers a command that was not admitted.
+    #[cold]
+    fn refuse_command(
+        &mut self,
+        client: &Rc<Client>,
+        facts: &Facts,
+        argv: &[&[u8]],
+        error: ReplyError,
+    ) {
+        if argv.first().is_some_and(is_exec) {
+            client.session.borrow_mut().discard(); // an EXEC ends its transaction, whatever is wrong with it
+            client.charge_session();
+            answer(client, facts, &Reply::Error(refusal::exec_aborted_by(&error)));
+        } else if is_http(argv) {
+            self.figures.cut_off_http(self.clock.monotonic());
+            client.line.borrow_mut().abandon(); // it is told nothing
+        } else {
+            self.figures.answered_by(&error);
+            client.session.borrow_mut().fail_multi();
+            answer(client, facts, &Reply::Error(error));
+        }
+    }
+
+    /// Checks that there is enough memory to run a command on this node.
+    fn admit_local(&self, found: Found, argv: &[&[u8]]) -> Result<(), ReplyError> {
+        // WATCH has a check of its own, which also makes the next EXEC fail.
+        let fits =
+            local_bytes(found, argv) as u64 <= self.budget.read_bytes() || found.name() == "WATCH";
+        if fits { Ok(()) } else { Err(refusal::NO_MEMORY_FOR_REQUEST) }
     }
 
     /// Checks that need no state: authentication, loading.
@@ -174,19 +209,19 @@ impl<C: Clock> Shell<C> {
             mark::reached(Mark::RefusedDiskFull);
             return Err(refusal::disk_full());
         }
-        if !self.has_room() {
-            return Err(refusal::too_busy());
+        if self.refuses_writes() {
+            let no_leader = self.status.leader_id() == 0;
+            return Err(if no_leader { refusal::no_quorum() } else { refusal::no_progress() });
         }
         Ok(())
     }
 
-    fn admit_queued(&mut self, facts: &Facts, call: &QueuedCall) -> Result<(), ReplyError> {
-        let name = call.argv.iter().map(Vec::as_slice).collect::<Vec<_>>();
-        self.admit_command(facts, find(&name)?).map_err(|error| {
+    fn admit_queued(&mut self, facts: &Facts, argv: &[&[u8]]) -> Result<(), ReplyError> {
+        self.admit_command(facts, find(argv)?).map_err(|error| {
             let is_full = error.text().starts_with(b"OOM ");
             if is_full { refusal::exec_aborted_by(&error) } else { error }
         })?;
-        self.shared_part(&mut None, &name).map(drop)
+        self.shared_part(&mut None, argv).map(drop)
     }
 
     fn route(&mut self, client: &Rc<Client>, facts: &Facts, spec: &CommandSpec, argv: &[&[u8]]) {
@@ -273,7 +308,7 @@ impl<C: Clock> Shell<C> {
     fn logs_reads(&self, facts: &Facts) -> bool {
         self.machine.hears_misses()
             && facts.consistency == Consistency::Linearizable
-            && self.has_room()
+            && !self.refuses_writes()
             && !self.status.disk_full()
     }
 
@@ -293,9 +328,10 @@ impl<C: Clock> Shell<C> {
                 let read = || self.machine.read_by(handler, facts.db, argv, clock, seed);
                 let outcome = contain_read(read);
                 self.machine.look_away(false);
-                if let ReadOutcome::Reply(reply) = outcome {
-                    line.answer(facts.protocol, &reply);
-                    drop(reply);
+                if let ReadOutcome::Reply(reply) = outcome
+                    && line.try_answer(facts.protocol, &reply)
+                {
+                    drop((reply, line));
                     if facts.is_kept {
                         self.remember_read(client, argv);
                     }
@@ -339,16 +375,7 @@ impl<C: Clock> Shell<C> {
             LocalHandler::Watch if facts.in_multi => {
                 answer(client, facts, &Reply::Error(refusal::WATCH_IN_MULTI));
             }
-            LocalHandler::Watch if !self.has_room_to_watch(client, argv) => {
-                client.session.borrow_mut().watch_refused = true;
-                answer(client, facts, &Reply::Error(refusal::TRANSACTION_TOO_LARGE));
-            }
-            LocalHandler::Watch => {
-                self.enqueue_read(client, waiting_read(facts, argv, Purpose::Watch));
-                // What follows may need the precondition (EXEC), so it waits until there is one.
-                let mut line = client.line.borrow_mut();
-                line.stalled = !line.is_empty() && !is_planted(Canary::WatchNotAwaited);
-            }
+            LocalHandler::Watch => self.watch(client, facts, argv),
             LocalHandler::Dump if !client.session.borrow().takes_dump => {
                 answer(client, facts, &Reply::Error(refusal::NO_REPLICAS));
             }
@@ -424,10 +451,24 @@ impl<C: Clock> Shell<C> {
         }
     }
 
-    /// Whether EXEC can carry these keys as well: it is one request.
-    fn has_room_to_watch(&self, client: &Client, argv: &[&[u8]]) -> bool {
+    /// WATCH. It is refused if EXEC could not carry the keys in its one request, or the node has no memory for them.
+    fn watch(&mut self, client: &Rc<Client>, facts: &Facts, argv: &[&[u8]]) {
         let more: usize = argv.iter().map(|key| key.len()).sum();
-        client.session.borrow().watched_bytes() + more <= self.config.max_request
+        let mut session = client.session.borrow_mut();
+        let refusal = if session.watched_bytes() + more > self.config.max_request {
+            refusal::TRANSACTION_TOO_LARGE
+        } else if client.account.set_session(session.memory_bytes(argv)) {
+            drop(session);
+            self.enqueue_read(client, waiting_read(facts, argv, Purpose::Watch));
+            // What follows may need the precondition (EXEC), so it waits until there is one.
+            let mut line = client.line.borrow_mut();
+            line.stalled = !line.is_empty() && !is_planted(Canary::WatchNotAwaited);
+            return;
+        } else {
+            refusal::NO_MEMORY_FOR_REQUEST
+        };
+        session.watch_refused = true;
+        answer(client, facts, &Reply::Error(refusal));
     }
 
     /// EXEC: one request with the watched revisions as preconditions. Local commands wait for its answer.
@@ -439,9 +480,7 @@ impl<C: Clock> Shell<C> {
                 return answer(client, facts, &Reply::Error(refusal::EXEC_WITHOUT_MULTI));
             };
             let refused = session.watch_refused;
-            let watched = session.watched.take();
-            session.unwatch();
-            (multi, watched, refused)
+            (multi, session.unwatch(), refused)
         };
         if multi.failed {
             return answer(client, facts, &Reply::Error(refusal::EXEC_ABORTED));
@@ -450,45 +489,38 @@ impl<C: Clock> Shell<C> {
             mark::reached(Mark::WatchRefused);
             return answer(client, facts, &Reply::Error(refusal::EXEC_WITHOUT_ITS_WATCH));
         }
-        if multi.calls.is_empty() && watched.is_empty() {
+        if multi.calls.count() == 0 && watched.is_empty() {
             return answer(client, facts, &Reply::Array(Vec::new()));
         }
-        if let Err(error) = multi.calls.iter().try_for_each(|call| self.admit_queued(facts, call)) {
+        if let Err(error) =
+            multi.calls.commands().try_for_each(|argv| self.admit_queued(facts, &argv))
+        {
             return answer(client, facts, &Reply::Error(error)); // the disk has filled up since it was queued, say
         }
-        let mut db = facts.db; // a SELECT moves the commands behind it, though it has not run
-        let mut config = None; // and so do settings
-        let (mut calls, mut plan) = (Vec::new(), ExecPlan::default());
-        let subscribes = multi.calls.iter().any(|call| call.subscribes);
-        for call in multi.calls {
-            if call.local {
-                db = selected_database(&call.argv).unwrap_or(db);
-                let words: Vec<&[u8]> = call.argv.iter().map(Vec::as_slice).collect();
-                if let Ok(Some(shared)) = self.shared_part(&mut config, &words) {
-                    calls.push((db as u8, shared));
-                    plan.calls.push(Planned::Behind(call.argv));
-                } else if let Some(words) =
-                    self.unblocks_in_log(&words).or_else(|| self.logged_words(&words))
-                {
-                    calls.push((db as u8, words));
-                    plan.calls.push(Planned::Logged);
-                } else {
-                    plan.calls.push(Planned::Here(call.argv));
-                }
-            } else {
-                calls.push((db as u8, call.argv));
-                plan.calls.push(Planned::Logged);
+        let (plan, replacements) =
+            if multi.local_bytes > 0 { self.plan_exec(&multi.calls) } else { Default::default() };
+        let mut replacements = replacements.iter();
+        let (mut db, mut subscribes) = (facts.db, false);
+        let calls = multi.calls.commands().filter_map(|argv| match find(&argv) {
+            Ok(Found::Local(_)) => {
+                db = selected_database(&argv).unwrap_or(db); // a SELECT moves the commands behind it, though it has not run
+                let replacement = replacements.next()?.as_ref()?;
+                Some((db as u8, replacement.iter().map(Vec::as_slice).collect()))
             }
-        }
+            found => {
+                subscribes |= found.is_ok_and(|found| is_subscription(found.flags()));
+                Some((db as u8, argv))
+            }
+        });
         let has_local = plan.calls.iter().any(|call| *call != Planned::Logged);
         #[cfg(feature = "canaries")]
         if is_planted(Canary::ExecInPieces) && !has_local && watched.is_empty() {
-            return self.exec_in_pieces(client, facts, &calls);
+            return self.exec_in_pieces(client, facts, &calls.collect::<Vec<_>>());
         }
         let exec = has_local.then(|| Box::new(plan));
         let (id, place) = (client.id, Place::Batched { protocol: facts.protocol, exec });
         self.submit(client, place, |batch, latest| {
-            entry::push_transaction(batch, id, latest, &watched, &calls);
+            entry::push_transaction_from::<&[u8]>(batch, id, latest, &watched, calls);
         });
         if has_local {
             client.line.borrow_mut().stalled = true; // what follows must see what they change
@@ -498,15 +530,40 @@ impl<C: Clock> Shell<C> {
         }
     }
 
+    /// Decides where each queued command runs. Also returns, for each node-local one, the command that replaces it in the log, if any.
+    fn plan_exec(&self, calls: &PackedCommands) -> (ExecPlan, Vec<Option<Vec<Vec<u8>>>>) {
+        let mut config = None; // a change of settings holds for the commands behind it, though it has not run
+        let (mut plan, mut replacements) = (ExecPlan::default(), Vec::new());
+        for argv in calls.commands() {
+            if !matches!(find(&argv), Ok(Found::Local(_))) {
+                plan.calls.push(Planned::Logged);
+                continue;
+            }
+            let own = || argv.iter().map(|word| word.to_vec()).collect();
+            let (planned, replacement) =
+                if let Ok(Some(shared)) = self.shared_part(&mut config, &argv) {
+                    (Planned::Behind(own()), Some(shared))
+                } else if let Some(words) =
+                    self.unblocks_in_log(&argv).or_else(|| self.logged_words(&argv))
+                {
+                    (Planned::Logged, Some(words))
+                } else {
+                    (Planned::Here(own()), None)
+                };
+            plan.calls.push(planned);
+            replacements.push(replacement);
+        }
+        (plan, replacements)
+    }
+
     /// A planted bug: each command of a transaction is a request of its own.
     #[cfg(feature = "canaries")]
-    fn exec_in_pieces(&mut self, client: &Rc<Client>, facts: &Facts, calls: &[(u8, Vec<Vec<u8>>)]) {
+    fn exec_in_pieces(&mut self, client: &Rc<Client>, facts: &Facts, calls: &[(u8, Vec<&[u8]>)]) {
         client.line.borrow_mut().answer_head(calls.len());
-        for (db, words) in calls {
-            let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+        for (db, argv) in calls {
             let place = Place::Batched { protocol: facts.protocol, exec: None };
             self.submit(client, place, |batch, latest| {
-                entry::push_command(batch, client.id, latest, *db, &argv);
+                entry::push_command(batch, client.id, latest, *db, argv);
             });
         }
     }
@@ -518,7 +575,7 @@ impl<C: Clock> Shell<C> {
         plan: ExecPlan,
         applied: Vec<Reply<'static>>,
     ) -> Reply<'static> {
-        let (mut closes, answers_last) = (false, plan.answers_last);
+        let (mut closes, answers_last, mut reply_bytes) = (false, plan.answers_last, 0);
         self.begin_commands();
         let reply = plan.carry_out(applied, |argv| {
             let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
@@ -534,6 +591,11 @@ impl<C: Clock> Shell<C> {
             let (reply, close) = self.call_local(client, spec, &argv);
             closes |= close;
             let reply = reply.unwrap_or(Reply::Ok);
+            reply_bytes += LOCAL_BYTES_PER_BYTE * encoded_bytes_max(&reply, Protocol::Resp2);
+            if reply_bytes as u64 > self.budget.read_bytes() {
+                client.line.borrow_mut().evict(); // the transaction was applied, so its remaining commands still run
+                return Reply::Nil;
+            }
             let command = Running { name: spec.name, flags: spec.flags };
             self.note_local(client, command, &argv, &reply);
             reply
@@ -555,6 +617,14 @@ fn listen(client: &Rc<Client>, facts: &Facts, found: Found, argv: &[&[u8]]) {
         Reply::Error(refusal::NOT_AT_SENTINEL)
     });
     answer(client, facts, &reply);
+    client.charge_session();
+}
+
+/// An upper bound of the memory that a node-local command needs because of its arguments.
+fn local_bytes(found: Found, argv: &[&[u8]]) -> usize {
+    let describes = matches!(found.name(), "COMMAND|INFO" | "COMMAND|DOCS");
+    let per_argument = if describes { DESCRIPTION_BYTES } else { LOCAL_BYTES_PER_ARGUMENT };
+    argv.iter().map(|argument| LOCAL_BYTES_PER_BYTE * argument.len() + per_argument).sum()
 }
 
 /// Whether this is a line of an HTTP request, which a web page may have had somebody's browser send. The lines behind it may be commands.
@@ -591,13 +661,23 @@ fn leaves_multi(found: Found) -> bool {
 }
 
 fn waiting_read(facts: &Facts, argv: &[&[u8]], purpose: Purpose) -> WaitingRead {
-    let argv = argv.iter().map(|word| word.to_vec()).collect();
+    let command = PackedCommands::of(argv);
     let (protocol, db, user) = (facts.protocol, facts.db, facts.user.clone());
     // An old precondition would only let EXEC fail, and an old backup may lack what somebody counts on.
     let is_answered = purpose == Purpose::Answer;
     let consistency = if is_answered { facts.consistency } else { Consistency::Linearizable };
     let is_kept = facts.is_kept && is_answered;
-    WaitingRead { protocol, db, user, argv, consistency, purpose, is_kept, index: None, tick: None }
+    WaitingRead {
+        protocol,
+        db,
+        user,
+        command,
+        consistency,
+        purpose,
+        is_kept,
+        index: None,
+        tick: None,
+    }
 }
 
 fn answer(client: &Rc<Client>, facts: &Facts, reply: &Reply<'_>) {
@@ -614,11 +694,11 @@ fn queue(client: &Rc<Client>, facts: &Facts, found: Found, argv: &[&[u8]], bytes
         if found.name() == "CLIENT|CACHING" {
             session.queue_caching(argv.get(2).copied().unwrap_or_default());
         }
-        let argv = argv.iter().map(|word| word.to_vec()).collect();
-        let (local, subscribes) =
-            (matches!(found, Found::Local(_)), is_subscription(found.flags()));
-        session.queue(QueuedCall { local, subscribes, argv }, bytes_max)
+        let local_bytes =
+            if matches!(found, Found::Local(_)) { local_bytes(found, argv) } else { 0 };
+        session.queue(argv, local_bytes, bytes_max, |bytes| client.account.fits_session(bytes))
     };
     drop(session);
+    client.charge_session();
     answer(client, facts, &reply);
 }

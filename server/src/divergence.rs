@@ -58,7 +58,7 @@ impl<C: Clock> Shell<C> {
     fn stop_serving(&mut self, error: &ReplyError) {
         let unknown = refusal::reply_untrusted(self.state_health);
         self.expire_writes(Duration::MAX, error, &unknown);
-        self.refuse_reads(Duration::MAX, &Reply::Error(error.clone()));
+        self.refuse_reads(Duration::MAX, false, &Reply::Error(error.clone()));
         self.disconnect_waiters_and_listeners(&unknown);
         for client in self.clients.values() {
             // The transaction would be based on values that may be wrong.

@@ -19,6 +19,7 @@ use steadfast_replication::ports::Clock;
 use tokio::sync::mpsc;
 
 use crate::awaiting::Awaited;
+use crate::budget::Account;
 use crate::client::Client;
 use crate::config::users;
 use crate::redis_files::{RdbWriter, Reads};
@@ -27,6 +28,8 @@ use crate::shell::{Owner, Shell, fill};
 
 /// Bytes of a snapshot that are rewritten before other clients have their turn.
 const STEP_BYTES: usize = 32 << 10;
+/// The memory of a dump without the value that it is converting: mostly chunks of the snapshot that were read ahead.
+const DUMP_BYTES: usize = 2 << 20;
 /// How long a client may take nothing: as long as it reads, the snapshot stays on the disk.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Snapshots of which it is remembered what Redis reads them.
@@ -64,6 +67,8 @@ pub(crate) struct Dump {
     state: Restoring,
     /// What has come of the snapshot and was not read.
     rest: Bytes,
+    /// The bytes of the snapshot that were read since the last complete key.
+    pending_bytes: usize,
     reads: Reads,
     /// None until its head is written.
     file: Option<RdbWriter>,
@@ -74,17 +79,18 @@ pub(crate) struct Dump {
 impl Dump {
     fn new(pieces: mpsc::Receiver<Bytes>, reads: Reads, end_mark: String) -> Self {
         let (state, rest) = (Restoring::dumping(), Bytes::new());
-        Self { pieces, state, rest, reads, file: None, end_mark }
+        Self { pieces, state, rest, pending_bytes: 0, reads, file: None, end_mark }
     }
 
     /// Writes some more of it into `out`; false at its end.
     ///
     /// # Errors
-    /// What was read is no whole snapshot. Its client sees that the end is missing.
+    /// What was read is no whole snapshot, or a value does not fit into the memory budget. Its client sees that the end is missing.
     pub(crate) fn poll_more(
         &mut self,
         context: &mut Context<'_>,
         out: &mut Vec<u8>,
+        account: &Account,
     ) -> Poll<Result<bool, String>> {
         if self.rest.is_empty() {
             let Some(piece) = ready!(self.pieces.poll_recv(context)) else {
@@ -93,6 +99,13 @@ impl Dump {
             self.rest = piece;
         }
         let piece = self.rest.split_to(self.rest.len().min(STEP_BYTES));
+        self.pending_bytes += piece.len();
+        // A value is held as a whole, and then copied into the output.
+        if !account.set_session(DUMP_BYTES + 2 * self.pending_bytes) {
+            return Poll::Ready(Err(
+                "this node does not have enough free memory to convert a large value".to_owned(),
+            ));
+        }
         let fed = self.state.feed(&piece).map_err(|error| error.to_string());
         Poll::Ready(fed.and_then(|()| self.write_keys(out)).map(|()| true))
     }
@@ -102,6 +115,7 @@ impl Dump {
         if keys.is_empty() {
             return Ok(());
         }
+        self.pending_bytes = STEP_BYTES; // the next value may have begun
         let state = self.state.state();
         let file = self.file.get_or_insert_with(|| begin(state, self.reads, out));
         let all = keys.iter().all(|key| file.key(key, out));
@@ -163,6 +177,14 @@ impl<C: Clock> Shell<C> {
         let Some(reading) = reading else {
             return fill(&mut self.stirred, &client, ticket, &Reply::Error(refusal::NOT_SAVED));
         };
+        if client.gone.get() || !client.account.set_session(DUMP_BYTES) {
+            return fill(
+                &mut self.stirred,
+                &client,
+                ticket,
+                &Reply::Error(refusal::NO_MEMORY_FOR_REPLY),
+            );
+        }
         let reads = self.dumps.reads(reading.meta.index).unwrap_or(Reads::Redis74);
         let mut draw = || self.figures.read_seed();
         let end_mark = format!("{:016x}{:016x}{:08x}", draw(), draw(), draw() as u32);

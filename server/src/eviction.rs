@@ -149,7 +149,7 @@ impl<C: Clock> Shell<C> {
         if room == 0 || room >= used.max(maxmemory) {
             return;
         }
-        let memory = self.config.memory_limit;
+        let memory = self.config.memory_bytes();
         tracing::warn!(
             "this node may take {memory} bytes of memory, of which data can have {room}. That bounds data on all nodes: `maxmemory` is \
              {maxmemory}, and {used} are used. Beyond it keys are evicted, or writes refused, as `maxmemory-policy` says; more memory here \

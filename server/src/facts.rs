@@ -15,6 +15,7 @@ use steadfast_replication::ports::Clock;
 
 use crate::acl_log::{AclLog, Refusals};
 use crate::activity::Activity;
+use crate::budget::Account;
 use crate::client::Client;
 use crate::commands::NodeFacts;
 use crate::config::Config;
@@ -25,6 +26,11 @@ use crate::resp::Protocol;
 use crate::session::{Connections, Ends, Session, Usage};
 use crate::shell::Shell;
 use crate::tracking::Tracking;
+
+/// The memory of a connection without its buffers: its task, its session and the socket's registration.
+const CONNECTION_BYTES: usize = 2 << 10;
+/// The memory of a TLS connection, whose library keeps buffers of its own.
+const TLS_CONNECTION_BYTES: usize = 16 << 10;
 
 impl<C: Clock> Shell<C> {
     /// Takes a connection on, unless there are too many.
@@ -37,6 +43,11 @@ impl<C: Clock> Shell<C> {
             self.figures.connections_rejected += 1;
             let full = ReplyError::fixed("ERR max number of clients reached");
             return Err(if self.closing { refusal::shutting_down() } else { full });
+        }
+        let bytes = if ends.speaks_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
+        if !self.budget.admits_connection(bytes) {
+            self.figures.connections_rejected += 1;
+            return Err(refusal::NO_MEMORY_FOR_CONNECTION);
         }
         let is_refused = self.config.protected_mode && !ends.client.is_local() && self.is_open();
         if is_refused {
@@ -54,14 +65,21 @@ impl<C: Clock> Shell<C> {
         let id = self.next_client;
         self.next_client += 1;
         let open = is_known && self.is_open();
-        let client = Rc::new(Client::new(Session::new(id, ends, open, self.clock.wall_ms())));
+        let client = self.add_client(Session::new(id, ends, open, self.clock.wall_ms()), bytes);
         if let Some(refusal) = refusal {
             let mut line = client.line.borrow_mut();
             line.answer(Protocol::Resp2, &Reply::Error(refusal));
             line.closing = true;
         }
-        self.clients.insert(id, Rc::clone(&client));
         Ok(client)
+    }
+
+    fn add_client(&mut self, session: Session, connection_bytes: usize) -> Rc<Client> {
+        let account = Account::new(&self.budget, session.id, connection_bytes);
+        let client = Rc::new(Client::new(session, account));
+        self.budget.register(&client);
+        self.clients.insert(client.id, Rc::clone(&client));
+        client
     }
 
     /// Takes on the client that is served before all others: it comes from this process, and needs no password.
@@ -70,8 +88,7 @@ impl<C: Clock> Shell<C> {
         let ends = Ends { client: at.into(), own: None, at_sentinel: false, speaks_tls: false };
         let mut session = Session::new(id, ends, true, self.clock.wall_ms());
         session.user = Some(By::NODE_ITSELF.user.into());
-        let client = Rc::new(Client::new(session));
-        self.clients.insert(id, Rc::clone(&client));
+        let client = self.add_client(session, CONNECTION_BYTES);
         self.importer = Some(id);
         client
     }
@@ -91,7 +108,16 @@ impl<C: Clock> Shell<C> {
         }
         let listens = client.subscriber.get() && !client.session.borrow().ends.at_sentinel;
         self.figures.ended_by_output += u64::from(client.line.borrow().untaken);
+        if client.line.borrow().evicted {
+            self.figures.evicted_clients += 1;
+            let (address, limit) = (&client.session.borrow().ends.client, self.budget.limit());
+            tracing::warn!(
+                "closed the connection of client {id} at {address}: clients may use only {limit} bytes of memory"
+            );
+        }
         client.line.borrow_mut().abandon();
+        client.session.borrow_mut().multi = None;
+        client.account.close();
         if listens || client.may_wait.get().is_some() {
             // A host that is torn down comes by here as well, where there is no present time: the turn's end does the rest.
             self.departed.push(client);

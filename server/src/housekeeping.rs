@@ -41,12 +41,16 @@ impl<C: Clock> Shell<C> {
     fn keep_house(&mut self) {
         let now = self.clock.monotonic();
         self.follow_state_health();
-        let no_leader = self.status.leader_id() == 0;
-        let unsent = if no_leader { refusal::no_quorum() } else { refusal::too_busy() };
-        let definite = is_planted(Canary::HandedOverRefused);
-        let sent = if definite { refusal::no_quorum() } else { refusal::unknown_outcome() };
-        self.expire_writes(now, &unsent, &sent);
-        self.refuse_reads(now, &Reply::Error(refusal::read_timed_out()));
+        let waited = self.check_progress(now);
+        if self.is_stalled() {
+            self.time_out_requests(now);
+        } else if self.machine.applied_index() >= self.status.commit_index() && !self.is_alone() {
+            // Applying more entries does not help a read whose stamp is far ahead of the leader's clock.
+            self.refuse_reads(now, true, &Reply::Error(refusal::read_timed_out()));
+        }
+        self.unpark();
+        self.update_budget();
+        self.expire_memory_waits(waited);
         self.watch_silence(now);
         self.look_at_awaited(true);
         self.look_at_pause();
@@ -80,6 +84,16 @@ impl<C: Clock> Shell<C> {
         self.watch_leader();
         self.tell_uses();
         self.close_log();
+    }
+
+    /// Answers the requests that are past their deadline.
+    fn time_out_requests(&mut self, now: Duration) {
+        let no_leader = self.status.leader_id() == 0;
+        let unsent = if no_leader { refusal::no_quorum() } else { refusal::no_progress() };
+        let definite = is_planted(Canary::HandedOverRefused);
+        let sent = if definite { refusal::no_quorum() } else { refusal::unknown_outcome() };
+        self.expire_writes(now, &unsent, &sent);
+        self.refuse_reads(now, false, &Reply::Error(refusal::read_timed_out()));
     }
 
     /// Answers the writes whose deadline is not after `until`: with `unsent` if they never left this node, and otherwise with `sent`.

@@ -72,11 +72,8 @@ fn may_write(client: &Client, found: Found) -> bool {
         Found::Core(spec) => spec.is_write() && !is_subscription(spec.flags),
         Found::Local(spec) if matches!(spec.handler, LocalHandler::Exec) => {
             let session = client.session.borrow();
-            let mut calls = session.multi.iter().flat_map(|multi| &multi.calls);
-            calls.any(|call| {
-                let argv: Vec<&[u8]> = call.argv.iter().map(Vec::as_slice).collect();
-                find(&argv).is_ok_and(|found| may_write(client, found))
-            })
+            let mut calls = session.multi.iter().flat_map(|multi| multi.calls.commands());
+            calls.any(|argv| find(&argv).is_ok_and(|found| may_write(client, found)))
         }
         Found::Local(_) => false,
     }

@@ -32,6 +32,9 @@ pub(crate) const fn is_farewell(ticket: u64) -> bool {
     ticket == LEAVES || ticket == ENDS_WAITING
 }
 
+/// The memory of a subscription at the sentinel's port besides its name.
+const EVENT_OVERHEAD_BYTES: usize = 80;
+
 /// Commands that end everything that a client is subscribed to.
 const LEAVE: [&[u8]; 3] = [b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"];
 
@@ -59,9 +62,16 @@ pub(crate) fn pong(argv: &[&[u8]]) -> Reply<'static> {
 pub struct Events {
     channels: BTreeSet<Vec<u8>>,
     patterns: BTreeSet<Vec<u8>>,
+    /// The total length of all of them.
+    name_bytes: usize,
 }
 
 impl Events {
+    /// The memory that the subscriptions use.
+    pub fn memory_bytes(&self) -> usize {
+        self.name_bytes + (self.channels.len() + self.patterns.len()) * EVENT_OVERHEAD_BYTES
+    }
+
     /// How many.
     pub fn counts(&self) -> Counts {
         Counts { channels: self.channels.len(), patterns: self.patterns.len(), shards: 0 }
@@ -93,11 +103,11 @@ impl Events {
         let confirmed = names.into_iter().map(|name| {
             let own = if of_patterns { &mut self.patterns } else { &mut self.channels };
             if let Some(name) = &name {
-                if begins {
-                    own.insert(name.clone())
-                } else {
-                    own.remove(name)
-                };
+                if begins && own.insert(name.clone()) {
+                    self.name_bytes += name.len();
+                } else if !begins && own.remove(name) {
+                    self.name_bytes -= name.len();
+                }
             }
             let count = self.channels.len() + self.patterns.len();
             let name = name.map_or(Reply::Nil, Reply::bulk_owned);

@@ -115,6 +115,11 @@ impl<R> Rounds<R> {
             reads.drain(..due).for_each(|(_, read)| give_up(read));
         }
         self.confirmed.retain(|(_, reads)| !reads.is_empty());
+        self.overdue_ticks(now, give_up);
+    }
+
+    /// Hands out the reads that wait for a tick and are past their deadline.
+    pub(crate) fn overdue_ticks(&mut self, now: Duration, mut give_up: impl FnMut(R)) {
         let due = self.ticks.extract_if(.., |(_, deadline, _)| *deadline <= now);
         due.for_each(|(_, _, read)| give_up(read));
     }

@@ -134,6 +134,19 @@ pub(crate) const TRANSACTION_TOO_LARGE: ReplyError = ReplyError::fixed(
     "ERR the transaction is larger than one request may be (--max-request); EXEC will refuse it, nothing was applied. Send it in parts",
 );
 
+/// A request does not fit into the memory budget for clients.
+pub(crate) const NO_MEMORY_FOR_REQUEST: ReplyError = ReplyError::fixed(
+    "OOM this node does not have enough free memory for the request; it was not applied. Send it in parts, or give the node more memory",
+);
+/// The reply to a read does not fit into the memory budget for clients.
+pub(crate) const NO_MEMORY_FOR_REPLY: ReplyError = ReplyError::fixed(
+    "OOM this node does not have enough free memory for the reply; nothing was changed. Read less at once, or give the node more memory",
+);
+/// Another connection does not fit into the memory budget for clients.
+pub(crate) const NO_MEMORY_FOR_CONNECTION: ReplyError = ReplyError::fixed(
+    "ERR max number of clients reached: this node does not have enough free memory for another connection",
+);
+
 /// A WATCH before it was refused.
 pub(crate) const EXEC_WITHOUT_ITS_WATCH: ReplyError = ReplyError::fixed(
     "EXECABORT Transaction discarded because a WATCH before it could not be carried out; nothing was applied. Begin again with WATCH",
@@ -203,10 +216,10 @@ pub(crate) const fn no_quorum() -> ReplyError {
     )
 }
 
-/// A write waited too long in this node and was never handed over.
-pub(crate) const fn too_busy() -> ReplyError {
+/// A write timed out before it was handed over, although a leader is known.
+pub(crate) const fn no_progress() -> ReplyError {
     ReplyError::fixed(
-        "TRYAGAIN this node has too much to write at once; the command was not applied. Send less at once, and try again",
+        "TRYAGAIN the log has made no progress for --request-timeout; the command was not applied. Try again, also on another node",
     )
 }
 
@@ -292,7 +305,7 @@ mod tests {
             ("LOADING ", STATE_DIVERGED),
             ("LOADING ", loading("it waits for node 2")),
             ("CLUSTERDOWN ", no_quorum()),
-            ("TRYAGAIN ", too_busy()),
+            ("TRYAGAIN ", no_progress()),
             ("TRYAGAIN ", disk_full()),
             ("TRYAGAIN ", too_late()),
             ("CLUSTERDOWN ", shutting_down()),
@@ -301,6 +314,7 @@ mod tests {
             ("CLUSTERDOWN ", given_up()),
             ("EXECABORT ", EXEC_WITHOUT_ITS_WATCH),
             ("ERR ", TRANSACTION_TOO_LARGE),
+            ("OOM ", NO_MEMORY_FOR_REQUEST),
         ];
         let text = |error: &ReplyError| String::from_utf8_lossy(error.text()).into_owned();
         let advice = ["Try again", "try again", "Go on", "Begin again", "Send it in parts"];

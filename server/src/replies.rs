@@ -105,11 +105,11 @@ impl<C: Clock> Replies<'_, C> {
         if client.may_wait.get() == Some(ticket) || ticket == ENDS_WAITING {
             client.may_wait.set(None);
         }
-        let reply = reply_of(outcome);
-        if matches!(reply, Reply::Array(_)) {
+        let mut reply = reply_of(outcome);
+        if let Reply::Array(applied) = &mut reply {
             let plan = client.line.borrow_mut().take_plan(ticket);
-            if let (Some(plan), Reply::Array(applied)) = (plan, &reply) {
-                let applied = applied.iter().map(|reply| reply.clone().into_owned()).collect();
+            if let Some(plan) = plan {
+                let applied = std::mem::take(applied).into_iter().map(Reply::into_owned).collect();
                 let index = self.index;
                 self.executed.push(Executed { owner: (client, ticket), plan, applied, index });
                 return reader;

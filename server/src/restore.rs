@@ -53,7 +53,7 @@ impl<C: Clock> Shell<C> {
         if self.snapshot.take().is_some() {
             self.machine.abandon_snapshot();
         }
-        let is_alone = self.config.is_memory_short();
+        let is_alone = self.config.is_memory_short(self.machine.used_bytes());
         if is_alone {
             self.machine.give_up_keys();
         }

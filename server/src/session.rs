@@ -12,6 +12,7 @@ use steadfast_core::entry::Watched;
 use steadfast_core::pubsub::Counts;
 use steadfast_core::reply::Reply;
 
+use crate::packed::PackedCommands;
 use crate::pubsub::Events;
 use crate::refusal;
 use crate::resp::Protocol;
@@ -19,6 +20,10 @@ use crate::tracking::{Choice, Mode};
 
 /// What a word takes besides its bytes.
 const WORD_OVERHEAD_BYTES: usize = 24;
+/// The memory of a watched key besides its bytes.
+const WATCH_BYTES: usize = 96;
+/// The memory that EXEC needs for each call of a transaction that has node-local commands.
+const PLANNED_CALL_BYTES: usize = 32;
 /// Calls kept for one EXEC.
 const QUEUED_CALLS_MAX: usize = 1 << 20;
 
@@ -221,7 +226,8 @@ impl WatchedKeys {
         self.keys.len()
     }
 
-    fn is_empty(&self) -> bool {
+    /// Whether no key is watched.
+    pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
@@ -237,22 +243,13 @@ impl WatchedKeys {
 #[derive(Debug, Default)]
 pub struct Multi {
     /// What was queued.
-    pub calls: Vec<QueuedCall>,
+    pub calls: PackedCommands,
+    /// The memory that EXEC needs to run the node-local commands among them; 0 if there are none.
+    pub local_bytes: usize,
     /// Bytes of its words.
     pub bytes: usize,
     /// Whether something could not be queued: EXEC will refuse.
     pub failed: bool,
-}
-
-/// One queued command.
-#[derive(Debug)]
-pub struct QueuedCall {
-    /// Whether this node answers it.
-    pub local: bool,
-    /// Whether it begins or ends subscriptions.
-    pub subscribes: bool,
-    /// Its words.
-    pub argv: Vec<Vec<u8>>,
 }
 
 impl Session {
@@ -321,14 +318,29 @@ impl Session {
     }
 
     /// What EXEC will carry of them.
-    pub fn watched_bytes(&self) -> usize {
+    pub const fn watched_bytes(&self) -> usize {
         self.watched.bytes
     }
 
-    /// UNWATCH.
-    pub fn unwatch(&mut self) {
-        self.watched = WatchedKeys::default();
+    /// UNWATCH. Returns the preconditions that were removed.
+    pub fn unwatch(&mut self) -> Vec<Watched> {
         self.watch_refused = false;
+        self.watched.take()
+    }
+
+    /// The memory of the session that grows with its commands, if `more_keys` were watched as well. A transaction counts twice, because
+    /// EXEC copies it. Names count four times, because CLIENT LIST copies them.
+    pub fn memory_bytes(&self, more_keys: &[&[u8]]) -> usize {
+        let more: usize = more_keys.iter().map(|key| key.len() + WORD_OVERHEAD_BYTES).sum();
+        let watched =
+            2 * (self.watched.bytes + more) + WATCH_BYTES * (self.watched.len() + more_keys.len());
+        let multi = self.multi.as_ref().map_or(0, |multi| {
+            let planned = if multi.local_bytes > 0 { multi.calls.count() } else { 0 };
+            2 * multi.calls.bytes() + multi.local_bytes + planned * PLANNED_CALL_BYTES
+        });
+        let names = self.name.len() + self.library.len() + self.library_version.len();
+        let prefixes = self.tracking.as_ref().map_or(0, |mode| mode.prefix_bytes);
+        watched + multi + 4 * names + self.events.memory_bytes() + prefixes
     }
 
     /// MULTI.
@@ -351,20 +363,34 @@ impl Session {
         Reply::Ok
     }
 
-    /// Keeps a command for EXEC. The whole transaction becomes one request, of `bytes_max` at the most.
-    pub fn queue(&mut self, call: QueuedCall, bytes_max: usize) -> Reply<'static> {
-        let watched = self.watched_bytes();
+    /// Keeps a command for EXEC. The whole transaction becomes one request, of `bytes_max` at the most. `local_bytes` is the memory that
+    /// EXEC needs to run the command on this node, and `fits` says whether the session may grow to a given size.
+    pub fn queue(
+        &mut self,
+        argv: &[&[u8]],
+        local_bytes: usize,
+        bytes_max: usize,
+        fits: impl FnOnce(usize) -> bool,
+    ) -> Reply<'static> {
+        let memory = self.memory_bytes(&[]) + 2 * PackedCommands::bytes_of(argv) + local_bytes;
         let Some(multi) = &mut self.multi else {
             return Reply::Error(refusal::EXEC_WITHOUT_MULTI);
         };
-        multi.bytes += call.argv.iter().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>();
-        if multi.calls.len() >= QUEUED_CALLS_MAX || multi.bytes + watched > bytes_max {
-            multi.failed = true;
-            multi.calls.clear(); // EXEC will refuse: nobody needs them any more
-            return Reply::Error(refusal::TRANSACTION_TOO_LARGE);
-        }
-        multi.calls.push(call);
-        Reply::status("QUEUED")
+        multi.bytes += argv.iter().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>();
+        let refusal = if multi.calls.count() >= QUEUED_CALLS_MAX
+            || multi.bytes + self.watched_bytes > bytes_max
+        {
+            refusal::TRANSACTION_TOO_LARGE
+        } else if fits(memory) {
+            multi.calls.push(argv);
+            multi.local_bytes += local_bytes;
+            return Reply::status("QUEUED");
+        } else {
+            refusal::NO_MEMORY_FOR_REQUEST
+        };
+        // EXEC will refuse, so the calls are not needed any more.
+        *multi = Multi { bytes: multi.bytes, failed: true, ..Multi::default() };
+        Reply::Error(refusal)
     }
 
     /// EXEC will refuse.
@@ -431,7 +457,7 @@ impl Session {
             subscriptions.channels,
             subscriptions.patterns,
             subscriptions.shards,
-            self.multi.as_ref().map_or(-1, |multi| multi.calls.len() as i64),
+            self.multi.as_ref().map_or(-1, |multi| multi.calls.count() as i64),
             self.watched.len(),
             usage.unread,
             usage.unread_free,

@@ -25,8 +25,10 @@ use tokio::sync::{Notify, mpsc};
 use crate::acl_log::AclLog;
 use crate::activity::Activity;
 use crate::awaiting::Awaiting;
+use crate::backpressure::Backpressure;
 use crate::batch::{Batches, Origin};
 use crate::blocking::Waiting;
+use crate::budget::Budget;
 use crate::client::{Client, ExecPlan, Place, Purpose, WaitingRead};
 use crate::config::Config;
 use crate::connection::Reader;
@@ -45,15 +47,13 @@ use crate::restore::Restore;
 use crate::run::Observer;
 use crate::session::Consistency;
 use crate::surroundings::{LuaSurroundings, contain_read};
-use crate::tracking::{Own, Tracking, keys_read};
+use crate::tracking::{Own, Tracking};
 use crate::wishes::Wishes;
 
 /// Parcels under way at once. One is being synced while the next gathers; more would only make each one smaller.
 const PARCELS_UNDERWAY_ALONE: usize = 2;
 /// The same with peers: a round trip more is under way.
 const PARCELS_UNDERWAY_CLUSTER: usize = 8;
-/// Bytes of requests that may wait for a number (no leader, or a slow disk) before further ones are refused.
-const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The shell, shared by the tasks of one thread.
 pub(crate) type SharedShell<C> = Rc<RefCell<Shell<C>>>;
@@ -100,7 +100,9 @@ pub(crate) struct Shell<C> {
     pub(crate) batches: Batches<Owner>,
     /// A connection holds replies back for a write that has no number yet: that is not to wait for others.
     pub(crate) is_output_held: bool,
-    rounds: Rounds<Owner>,
+    pub(crate) backpressure: Backpressure,
+    pub(crate) budget: Rc<Budget>,
+    pub(crate) rounds: Rounds<Owner>,
     /// Who is owed the reply of a request that waits for a key.
     pub(crate) waiting: Waiting,
     /// Who waits for something else.
@@ -175,6 +177,7 @@ impl<C: Clock> Shell<C> {
         Self {
             machine: machine_of(config.level),
             surroundings: LuaSurroundings::new(),
+            budget: Budget::new(config.client_bytes(), config.room_bytes()),
             config,
             read_tls: Box::new(|_| Ok(Box::new(|| ()))),
             clock,
@@ -189,6 +192,7 @@ impl<C: Clock> Shell<C> {
             idle_looked: started,
             batches: Batches::new(),
             is_output_held: false,
+            backpressure: Backpressure::default(),
             rounds: Rounds::new(),
             waiting: Waiting::new(),
             awaiting: Awaiting::default(),
@@ -292,64 +296,9 @@ impl<C: Clock> Shell<C> {
 
     // ---- writes ----------------------------------------------------------------------------------------------
 
-    /// Puts a request of `client` into the open batch, and answers the ticket of its place; `encode` gets the request's `latest` stamp.
-    /// Reads of the connection that have not run yet go in front of it: otherwise the write would overtake them.
-    pub(crate) fn submit(
-        &mut self,
-        client: &Rc<Client>,
-        place: Place,
-        encode: impl FnOnce(&mut Vec<u8>, UnixMillis),
-    ) -> u64 {
-        let began = self.activity.began;
-        let deadline = began + self.config.request_timeout();
-        let latest = self.latest_at(began);
-        let mut line = client.line.borrow_mut();
-        let (batches, config) = (&mut self.batches, &self.config);
-        let mut take_along = |ticket, read: &WaitingRead| {
-            let argv: Vec<&[u8]> = read.argv.iter().map(Vec::as_slice).collect();
-            batches.push(deadline, (Rc::clone(client), ticket), |open| {
-                config.encode_as(open, &read.user, |open| {
-                    entry::push_command(open, client.id, latest, read.db as u8, &argv);
-                });
-            });
-        };
-        if !is_planted(Canary::WriteOvertakesRead) {
-            line.batch_reads(&mut take_along);
-        }
-        let ticket = line.stand(place);
-        let session = client.session.borrow();
-        if session.remembers_reads() {
-            line.keep_reads(ticket);
-        }
-        let user = &session.user;
-        batches.push(deadline, (Rc::clone(client), ticket), |open| {
-            config.encode_as(open, user, |open| encode(open, latest));
-        });
-        self.wakes.flush.notify_one();
-        self.activity.running = None; // its end is where it is applied
-        ticket
-    }
-
-    /// Apply answers "not applied" past this stamp, so that nothing surfaces long after its client was answered.
-    pub(crate) fn latest(&self) -> UnixMillis {
-        // Not since the last command: this node has things of its own to say as well, whenever that was.
-        self.latest_at(self.clock.monotonic())
-    }
-
-    /// The same of what has come at a moment at which the clock was read.
-    fn latest_at(&self, now: Duration) -> UnixMillis {
-        let timeout = self.config.request_timeout().as_millis();
-        self.log_time_at(now).plus(u64::try_from(timeout).unwrap_or(u64::MAX))
-    }
-
     /// Whether no other node has a say in what is written.
     pub(crate) fn is_alone(&self) -> bool {
         self.status.sole_voter()
-    }
-
-    /// Whether a further request may wait: otherwise it is refused, definitely not applied.
-    pub(crate) fn has_room(&self) -> bool {
-        self.batches.waiting_bytes() < WAITING_BYTES_MAX
     }
 
     /// Ends a turn: begins a read round and numbers waiting requests, as far as the bounds let them go.
@@ -374,9 +323,13 @@ impl<C: Clock> Shell<C> {
             && self.batches.parcels_inflight() < underway_max
             && self.batches.bytes_inflight() < PARCELS_INFLIGHT_BYTES_MAX
         {
+            let latest = self.latest_by_size();
+            let stamp = |request: &mut [u8]| {
+                entry::raise_latest(request, latest(request.len())).expect("this node encoded it");
+            };
             let (batches, intake) = (&mut self.batches, &self.intake);
             let mut sent = Ok(());
-            batches.number(self.origin, |sequence, op| {
+            batches.number(self.origin, stamp, |sequence, op| {
                 let parcel = intake.try_send(Intake::Parcel { sequence, op });
                 sent = std::mem::replace(&mut sent, Ok(())).and(parcel);
             });
@@ -385,6 +338,9 @@ impl<C: Clock> Shell<C> {
                 return;
             }
         }
+        self.unpark();
+        self.budget.set_queue_bytes(self.batches.memory_bytes());
+        self.budget.serve_waiters();
     }
 
     pub(crate) fn send(&mut self, message: Intake) {
@@ -442,10 +398,10 @@ impl<C: Clock> Shell<C> {
         let Some(applied) = self.readable() else { return };
         let seed = self.figures.read_seed();
         let (mut wait_for, mut ran, mut dumps) = (None, Vec::new(), false);
-        let mut kept: Vec<Vec<u8>> = Vec::new();
+        let (mut kept, mut watches) = (Vec::new(), false);
         let mut line = client.line.borrow_mut();
         while line.run_head(applied, |read| {
-            let argv: Vec<&[u8]> = read.argv.iter().map(Vec::as_slice).collect();
+            let argv = read.command.first();
             let first = read.tick.map(|tick| tick.clock.max(self.machine.last_stamp().time));
             let began = self.clock.monotonic();
             let clock = first.unwrap_or_else(|| self.reading_time(read.consistency, began));
@@ -455,6 +411,7 @@ impl<C: Clock> Shell<C> {
                 dumps = true;
                 return None;
             } else if read.purpose == Purpose::Watch {
+                watches = true;
                 self.watch_keys(client, read.db, &argv, clock)
             } else {
                 contain_read(|| self.machine.read(read.db, &argv, clock, seed))
@@ -466,7 +423,7 @@ impl<C: Clock> Shell<C> {
                 ReadOutcome::Reply(reply) => {
                     ran.extend(self.late_read(read, &argv, &reply, began));
                     if read.is_kept {
-                        kept.extend(keys_read(&argv).into_iter().map(<[u8]>::to_vec));
+                        kept.push(read.command.clone());
                     }
                     Some(reply)
                 }
@@ -486,7 +443,10 @@ impl<C: Clock> Shell<C> {
         line.wake();
         drop(line);
         ran.iter().for_each(|read| self.note_late(client, read));
-        self.remember_keys(client, &kept);
+        kept.iter().for_each(|command| self.remember_read(client, &command.first()));
+        if watches {
+            client.charge_session();
+        }
         if wait_for.is_some() {
             self.ask_for_tick();
         }
@@ -610,6 +570,8 @@ impl<C: Clock> Shell<C> {
             if self.machine.expired() != expired {
                 replies.note_expiry(began);
             }
+            self.budget.set_queue_bytes(replies.batches.memory_bytes());
+            self.budget.grow_data(self.machine.used_bytes());
             self.observer.applied(entry.index, entry.term, &entry.payload, &self.machine);
             if is_checkpoint(entry.index, before, self.machine.last_stamp().time) {
                 checkpoints.push(Checkpoint { index: entry.index, digest: self.machine.digest() });
@@ -644,6 +606,7 @@ impl<C: Clock> Shell<C> {
             std::mem::take(&mut self.executed)
         {
             let reply = self.finish_exec(&client, *plan, applied);
+            client.charge_session();
             client.wrote_at.set(index);
             fill(&mut self.stirred, &client, ticket, &reply);
         }
@@ -661,6 +624,7 @@ impl<C: Clock> Shell<C> {
             self.ask_for_tick(); // one entry deletes a bounded number of due keys
         }
         self.reclaim();
+        self.update_budget();
         self.tell_room(passed);
         self.watch_room();
         if self.batches.has_waiting() {
@@ -737,23 +701,28 @@ impl<C: Clock> Shell<C> {
                 fill(stirred, &client, ticket, &Reply::Error(refusal::unknown_outcome()));
             };
             self.batches.abandon(refused, unknown);
-            self.refuse_reads(Duration::MAX, &refusal);
+            self.refuse_reads(Duration::MAX, false, &refusal);
             self.end = Some(end);
             self.wakes.stopped.notify_one();
         }
     }
 
-    /// Answers reads whose deadline is not after `until`.
-    pub(crate) fn refuse_reads(&mut self, until: Duration, refusal: &Reply<'_>) {
+    /// Answers reads whose deadline is not after `until`: all of them, or those that wait for a tick.
+    pub(crate) fn refuse_reads(&mut self, until: Duration, only_ticks: bool, refusal: &Reply<'_>) {
         let (stirred, figures) = (&mut self.stirred, &mut self.figures);
-        self.rounds.overdue(until, |(client, ticket)| {
+        let refuse = |(client, ticket): Owner| {
             let waits = client.line.borrow_mut().is_waiting_read(ticket);
             if waits {
                 mark::reached(Mark::ReadGivenUp);
                 figures.refused += 1;
                 fill(stirred, &client, ticket, refusal);
             }
-        });
+        };
+        if only_ticks {
+            self.rounds.overdue_ticks(until, refuse)
+        } else {
+            self.rounds.overdue(until, refuse)
+        }
     }
 
     /// How it ended.

@@ -12,6 +12,7 @@ use steadfast_replication::ports::Clock;
 use crate::activity::{Finished, Running, nanos};
 use crate::client::{Client, Purpose, WaitingRead};
 use crate::commands::known_name;
+use crate::packed::PackedCommands;
 use crate::process::Process;
 use crate::shell::Shell;
 
@@ -19,7 +20,7 @@ use crate::shell::Shell;
 pub(crate) struct LateRead {
     command: Running,
     db: usize,
-    argv: Vec<Vec<u8>>,
+    argv: PackedCommands,
     took: Duration,
     error: Option<ReplyError>,
 }
@@ -107,7 +108,11 @@ impl<C: Clock> Shell<C> {
     ) -> Option<LateRead> {
         let spec = commands::resolve(argv).ok().filter(|_| read.purpose == Purpose::Answer)?;
         let took = self.clock.monotonic().saturating_sub(began);
-        let argv = if self.activity.wants_words(took) { read.argv.clone() } else { Vec::new() };
+        let argv = if self.activity.wants_words(took) {
+            read.command.clone()
+        } else {
+            PackedCommands::default()
+        };
         let error = if let Reply::Error(error) = reply { Some(error.clone()) } else { None };
         let command = Running { name: spec.name, flags: spec.flags };
         Some(LateRead { command, db: read.db, argv, took, error })
@@ -118,7 +123,7 @@ impl<C: Clock> Shell<C> {
         if let Some(error) = &read.error {
             self.activity.commands.note_error(error);
         }
-        let argv: Vec<&[u8]> = read.argv.iter().map(Vec::as_slice).collect();
+        let argv = read.argv.first();
         let LateRead { command, db, took, .. } = *read;
         let finished =
             Finished { command, argv: &argv, db, took, has_failed: read.error.is_some() };

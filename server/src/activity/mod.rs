@@ -176,7 +176,8 @@ impl Activity {
         }
         if command.name != "EXEC" && self.slowlog.is_slow(took) {
             let session = client.session.borrow();
-            let words = words::shortened(&words::without_secrets(command.name, argv));
+            let first = argv.get(..words::WORDS_MAX).unwrap_or(argv);
+            let words = words::shortened(&words::without_secrets(command.name, first), argv.len());
             self.slowlog.add(second, took, words, session.ends.client.to_string(), &session.name);
         }
     }

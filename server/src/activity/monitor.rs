@@ -15,6 +15,15 @@ use crate::client::Client;
 use crate::output_limit::{OutputLimit, OutputLimits};
 use crate::resp::quoted;
 
+/// A line up to this length is built without asking the memory budget.
+const LINE_BYTES_UNCHECKED: usize = 16 << 10;
+
+/// An upper bound of the length of a quoted argument.
+fn quoted_bytes_max(argument: &[u8]) -> usize {
+    let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'\\' | b'"');
+    2 + argument.iter().map(|byte| if is_plain(byte) { 1 } else { 4 }).sum::<usize>()
+}
+
 impl Activity {
     /// MONITOR, and its end.
     pub(crate) fn monitor(&mut self, client: &Rc<Client>, begins: bool) {
@@ -50,10 +59,18 @@ impl Activity {
     fn tell<'a>(
         &self,
         (db, who): (usize, &str),
-        words: impl Iterator<Item = &'a [u8]>,
+        words: impl Iterator<Item = &'a [u8]> + Clone,
         now: Duration,
         limits: OutputLimits,
     ) {
+        let bytes: usize = words.clone().map(|word| quoted_bytes_max(word) + 1).sum();
+        // The line and one quoted argument exist beside the copy in each monitor's output.
+        let fits = |monitor: &Rc<Client>| {
+            bytes <= LINE_BYTES_UNCHECKED || monitor.account.claim(3 * bytes)
+        };
+        if !self.monitors.first().is_some_and(fits) {
+            return self.monitors.iter().for_each(|monitor| monitor.line.borrow_mut().evict());
+        }
         let at = self.wall_us(now);
         let (seconds, micros) = (at / 1_000_000, at % 1_000_000);
         let mut line = format!("{seconds}.{micros:06} [{db} {who}]").into_bytes();

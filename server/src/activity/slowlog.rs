@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use crate::config::Watching;
 
+/// The longest client name that an entry keeps.
+const NAME_BYTES_MAX: usize = 1024;
+
 /// One of them.
 #[derive(Debug, Clone)]
 pub struct SlowCommand {
@@ -52,7 +55,7 @@ impl Slowlog {
         client: String,
         name: &[u8],
     ) {
-        let (id, name) = (self.next, name.to_vec());
+        let (id, name) = (self.next, name.get(..NAME_BYTES_MAX).unwrap_or(name).to_vec());
         self.next += 1;
         self.all.push_front(SlowCommand { id, second, took, words, client, name });
         self.all.truncate(self.most);

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::config::is_secret;
 
 /// Words that are kept of a command, and bytes of a word.
-const WORDS_MAX: usize = 32;
+pub(super) const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
 const REDACTED: &[u8] = b"(redacted)";
 
@@ -38,9 +38,9 @@ pub(super) fn without_secrets<'a>(name: &str, argv: &[&'a [u8]]) -> Vec<Cow<'a, 
     argv.iter().enumerate().map(word).collect()
 }
 
-/// As many words as SLOWLOG keeps, none longer than it keeps them; what is left out is said.
-pub(super) fn shortened(words: &[Cow<'_, [u8]>]) -> Vec<Vec<u8>> {
-    let shown = if words.len() > WORDS_MAX { WORDS_MAX - 1 } else { words.len() };
+/// As many words as SLOWLOG keeps, none longer than it keeps them; what is left out is said. `words` are the first of `count` arguments.
+pub(super) fn shortened(words: &[Cow<'_, [u8]>], count: usize) -> Vec<Vec<u8>> {
+    let shown = if count > WORDS_MAX { WORDS_MAX - 1 } else { count };
     let mut short: Vec<Vec<u8>> = words
         .iter()
         .take(shown)
@@ -52,8 +52,8 @@ pub(super) fn shortened(words: &[Cow<'_, [u8]>]) -> Vec<Vec<u8>> {
             _ => word.to_vec(),
         })
         .collect();
-    if words.len() > shown {
-        short.push(format!("... ({} more arguments)", words.len() - shown).into_bytes());
+    if count > shown {
+        short.push(format!("... ({} more arguments)", count - shown).into_bytes());
     }
     short
 }
@@ -103,11 +103,11 @@ mod tests {
     fn words_are_shortened() {
         let long = vec![b'x'; 130];
         let words: Vec<Cow<'_, [u8]>> = vec![Cow::Borrowed(&long); 32];
-        let short = shortened(&words);
+        let short = shortened(&words, 32);
         assert_eq!(short.len(), 32);
         assert!(short[0].ends_with(b"x... (2 more bytes)") && short[0].len() == 146);
         let more: Vec<Cow<'_, [u8]>> = vec![Cow::Borrowed(b"x"); 40];
-        assert_eq!(shortened(&more).len(), 32);
-        assert_eq!(shortened(&more)[31], b"... (9 more arguments)");
+        assert_eq!(shortened(&more, 40).len(), 32);
+        assert_eq!(shortened(&more, 40)[31], b"... (9 more arguments)");
     }
 }

@@ -10,6 +10,10 @@ pub fn set_up_allocator() {
     // SAFETY: it changes a number of the allocator's own, under the allocator's own lock; no memory in use is touched.
     unsafe {
         libc::mallopt(libc::M_MXFAST, 0); // it can't fail for this value, and would only leave things as they were
+        // By default glibc raises this threshold up to 32 MiB. Large client buffers would then be copied when they grow, and stay resident
+        // after they are freed.
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 3 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 6 << 20);
     }
 }
 

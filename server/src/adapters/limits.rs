@@ -5,7 +5,9 @@ use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::SystemProcess;
 use crate::config::Config;
+use crate::process::Process;
 
 /// Open files that the log, peers, snapshots and the runtime may need besides clients.
 const FILES_RESERVED: u64 = 64;
@@ -38,9 +40,11 @@ const CONTROL_GROUPS: [(&str, &str); 2] =
     [("/sys/fs/cgroup", "memory.max"), ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")];
 /// What the first version says where there is no limit, or more.
 const NO_LIMIT_BYTES: u64 = 1 << 60;
+/// A machine with this much memory or less is treated like a container of its size, which also bounds the log that is held in memory.
+const SMALL_MACHINE_BYTES: u64 = 2 << 30;
 
 /// Unless it was told, learns how much memory this process may take before the system ends it: the lowest limit of the control groups that
-/// it is in, which is how containers are bounded.
+/// it is in, which is how containers are bounded. The machine's memory is the limit if there is no lower one.
 pub fn learn_memory_limit(config: &mut Config) {
     if config.memory_limit > 0 {
         return;
@@ -55,5 +59,9 @@ pub fn learn_memory_limit(config: &mut Config) {
             text.trim().parse().ok().filter(|bytes| *bytes < NO_LIMIT_BYTES)
         })
     });
-    config.memory_limit = limits.min().unwrap_or(0);
+    let machine = SystemProcess.usage().total_bytes;
+    let limits = limits.filter(|limit| machine == 0 || *limit < machine);
+    config.memory_limit =
+        limits.min().unwrap_or(if machine <= SMALL_MACHINE_BYTES { machine } else { 0 });
+    config.machine_memory = machine;
 }

@@ -7,7 +7,7 @@ fn read(word: &[u8]) -> Place {
         protocol: Protocol::Resp2,
         db: 0,
         user: None,
-        argv: vec![word.to_vec()],
+        command: PackedCommands::of(&[word]),
         consistency: Consistency::Linearizable,
         purpose: Purpose::Answer,
         is_kept: false,
@@ -30,7 +30,7 @@ fn refused_watches_are_told() {
         line.stand(Place::Read(waiting))
     };
     let (watch, other) = (place(true), place(false));
-    let refusal = Reply::Error(crate::refusal::read_timed_out());
+    let refusal = Reply::Error(refusal::read_timed_out());
     assert!(line.fill(watch, &refusal) && !line.fill(other, &refusal));
 }
 
@@ -194,8 +194,8 @@ fn a_write_takes_earlier_reads_along() {
     let one = line.stand(read(b"one"));
     let two = line.stand(read(b"two"));
     let mut taken = Vec::new();
-    line.batch_reads(|ticket, read| taken.push((ticket, read.argv.clone())));
-    assert_eq!(taken, [(one, vec![b"one".to_vec()]), (two, vec![b"two".to_vec()])]);
+    line.batch_reads(|ticket, read| taken.push((ticket, read.command.first().concat())));
+    assert_eq!(taken, [(one, b"one".to_vec()), (two, b"two".to_vec())]);
     line.confirm_read(one, 5);
     assert!(!line.heads_with_read() && !line.is_waiting_read(one));
     line.fill(two, &Reply::Int(2));
@@ -247,7 +247,7 @@ fn local_commands_run_with_their_exec() {
 fn strangers_have_little_output() {
     let mut line = Line::default();
     while line.is_open_to(true) {
-        line.answer(Protocol::Resp2, &Reply::Error(crate::refusal::no_auth()));
+        line.answer(Protocol::Resp2, &Reply::Error(refusal::no_auth()));
     }
     assert!((1024..1100).contains(&line.unsent()), "{}", line.unsent());
     assert!(!line.is_open() && line.is_open_to(false) && line.is_open());

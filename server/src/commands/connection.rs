@@ -501,7 +501,7 @@ fn database(word: &[u8]) -> Result<usize> {
 }
 
 /// The database that a queued command will select when it runs; none if it selects none.
-pub(crate) fn selected_database(argv: &[Vec<u8>]) -> Option<usize> {
+pub(crate) fn selected_database(argv: &[&[u8]]) -> Option<usize> {
     let [name, word] = argv else { return None };
     if !name.eq_ignore_ascii_case(b"SELECT") {
         return None;

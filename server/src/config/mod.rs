@@ -128,6 +128,8 @@ pub struct Config {
     pub renamed: Vec<u8>,
     /// Bytes of memory that this process may take; 0 if nobody has bounded it.
     pub memory_limit: u64,
+    /// Bytes of memory that the machine has; 0 if that is not known. No flag: it is the limit where `memory_limit` is 0.
+    pub machine_memory: u64,
     /// Bytes of log after which a snapshot is taken; 0 for as many as the last one has, from 64 MiB to 1 GiB.
     pub snapshot_log_bytes: u64,
     /// See `ReplicationConfig::held_bytes`; 0 for as much as memory allows.
@@ -209,6 +211,7 @@ impl Default for Config {
             acllog_max_len: 128,
             renamed: Vec::new(),
             memory_limit: 0,
+            machine_memory: 0,
             snapshot_log_bytes: 0,
             held_log_bytes: 0,
             snapshot_step_bytes: 64 << 10,
@@ -252,6 +255,11 @@ const PROCESS_BYTES: u64 = 24 << 20;
 const ROOM_PART_MIN: u64 = 4;
 /// The part that one of several nodes gives to the log, for those that lack its end.
 const HELD_LOG_PART: u64 = 8;
+/// The most that the held log takes where only the machine limits memory.
+const HELD_LOG_BYTES_UNLIMITED: u64 = 128 << 20;
+/// The part that clients can always use, and its least size.
+const CLIENT_PART: u64 = 16;
+const CLIENT_BYTES_MIN: u64 = 8 << 20;
 
 /// Silence on an accepted connection after which the system asks whether the other end is still there: Redis's default.
 pub const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
@@ -393,13 +401,23 @@ impl Config {
         self.request_timeout
     }
 
+    /// Bytes of memory that this process may use: its limit, or else the machine's memory. 0 if neither is known.
+    pub const fn memory_bytes(&self) -> u64 {
+        if self.memory_limit > 0 { self.memory_limit } else { self.machine_memory }
+    }
+
+    /// Bytes that clients can use even when data fill `room_bytes`. `None` if there is no limit.
+    pub(crate) fn client_bytes(&self) -> Option<u64> {
+        (self.memory_bytes() > 0).then(|| CLIENT_BYTES_MIN.max(self.memory_bytes() / CLIENT_PART))
+    }
+
     /// Bytes of data that this node can hold, by the state's own count; 0 for any number. What is left is for the process itself, for
     /// snapshots under way, and for what the allocator can't use.
     pub const fn room_bytes(&self) -> u64 {
-        let data = self.memory_limit / 100 * ROOM_PERCENT;
+        let data = self.memory_bytes() / 100 * ROOM_PERCENT;
         let data = data.saturating_sub(PROCESS_BYTES).saturating_sub(self.log_room_bytes());
-        let least = self.memory_limit / ROOM_PART_MIN + 1;
-        if self.memory_limit == 0 {
+        let least = self.memory_bytes() / ROOM_PART_MIN + 1;
+        if self.memory_bytes() == 0 {
             0
         } else if data > least {
             data
@@ -410,12 +428,17 @@ impl Config {
 
     /// What such a log takes of the memory that data would have.
     const fn log_room_bytes(&self) -> u64 {
-        if self.join || !self.members.is_empty() { self.held_log_bytes() } else { 0 }
+        match self.held_log_bytes() {
+            _ if !self.join && self.members.is_empty() => 0,
+            u64::MAX => HELD_LOG_BYTES_UNLIMITED,
+            bytes => bytes,
+        }
     }
 
-    /// Whether this node can't hold two states at once.
-    pub(crate) const fn is_memory_short(&self) -> bool {
+    /// Whether this node can't hold two states at once, if each has about `state_bytes`.
+    pub(crate) const fn is_memory_short(&self, state_bytes: u64) -> bool {
         self.held_log_bytes() < u64::MAX
+            || self.machine_memory > 0 && 2 * state_bytes > self.room_bytes()
     }
 
     /// Bytes of the log that others may need, and that are kept in memory for them.
@@ -431,9 +454,9 @@ impl Config {
     /// Beyond that writes wait for the snapshot. None if there is no limit.
     pub const fn snapshot_room_bytes(&self) -> Option<u64> {
         let data = self.room_bytes();
-        let rest = self.memory_limit.saturating_sub(data + PROCESS_BYTES);
+        let rest = self.memory_bytes().saturating_sub(data + PROCESS_BYTES);
         let rest = rest.saturating_sub(self.log_room_bytes());
-        if self.memory_limit == 0 { None } else { Some(data + rest / 4) }
+        if self.memory_bytes() == 0 { None } else { Some(data + rest / 4) }
     }
 
     /// The most that data, the request being applied and a snapshot in progress may take together: five eighths of the memory beside the
@@ -583,6 +606,15 @@ mod tests {
         // One of several holds a part of its log, for those who lack it.
         let one = Config { memory_limit: 256 << 20, ..cluster("1=a:1,2=b:1,3=c:1") };
         assert!(one.room_bytes().abs_diff(136 << 20) < 100, "{}", one.room_bytes());
+    }
+
+    /// Without a limit the machine's memory bounds data and clients, but the log is held and states are restored as if nothing did.
+    #[test]
+    fn the_machine_is_the_limit_of_last_resort() {
+        let config = Config { machine_memory: 8 << 30, ..cluster("1=a:1,2=b:1,3=c:1") };
+        assert!((5 << 30..6 << 30).contains(&config.room_bytes()), "{}", config.room_bytes());
+        assert_eq!((config.client_bytes(), config.held_log_bytes()), (Some(512 << 20), u64::MAX));
+        assert!(!config.is_memory_short(1 << 30) && config.is_memory_short(4 << 30));
     }
 
     fn cluster(text: &str) -> Config {

@@ -196,7 +196,7 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "request-timeout",
         Form::Word("duration"),
-        "how long a request may wait for a quorum, such as 10s or 1500ms",
+        "how long a request may wait while the cluster makes no progress, such as 10s or 1500ms",
         Effect::Live(own(
             |c| c.request_timeout.as_millis().to_string(),
             |c, text| {
@@ -435,8 +435,8 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "memory-limit",
         Form::Memory(0, i64::MAX as u64),
-        "bytes of memory that this process may take; 0 for what its container or control group is given. Data fills three quarters of it at the \
-         most, on all nodes that of the one which has least",
+        "bytes of memory that this process may take; 0 for what its container or control group is given, or else the machine's memory. Data \
+         fills three quarters of it at the most, on all nodes that of the one which has least",
         Effect::Start(own(
             |c| c.memory_limit.to_string(),
             |c, text| put(&mut c.memory_limit, text),

@@ -102,13 +102,19 @@ impl Decoder {
 
     /// How many bytes beyond `filled` the command under way is known to need.
     pub fn wanted_bytes(&self, filled: usize) -> usize {
-        self.wanted.saturating_sub(filled)
+        self.resume.map_or(0, |_| self.wanted.saturating_sub(filled))
     }
 
     /// Between commands: gives back what only huge ones need.
     pub(crate) fn trim(&mut self) {
         self.words.clear();
         self.words.shrink_to(WORDS_KEPT);
+    }
+
+    /// Forgets the command that is being decoded.
+    pub(crate) fn reset(&mut self) {
+        self.resume = None;
+        self.trim();
     }
 
     /// Words that it has room for without allocating.
@@ -274,7 +280,7 @@ fn short_bulk(input: &[u8], at: usize) -> Option<Range<usize>> {
 /// The number in the line from `at` to its CR, if it is one, and where the next line begins: behind one more byte, whatever it is, as in
 /// Redis. None while the line is not whole.
 #[inline]
-fn number_line(input: &[u8], at: usize) -> Option<(Option<i64>, usize)> {
+pub(super) fn number_line(input: &[u8], at: usize) -> Option<(Option<i64>, usize)> {
     match *input.get(at..)? {
         [ones @ b'0'..=b'9', b'\r', _, ..] => Some((Some(i64::from(ones - b'0')), at + 3)),
         [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {

@@ -5,6 +5,51 @@ use steadfast_core::reply::Reply;
 
 use super::Protocol;
 
+/// The most bytes that surround a string or precede an aggregate: type, length, format and line ends.
+const FRAME_BYTES_MAX: usize = 20;
+/// The most bytes of an encoded integer and an encoded double.
+const INT_BYTES_MAX: usize = 23;
+const DOUBLE_BYTES_MAX: usize = 40;
+
+/// An upper bound of the bytes that `encode` appends.
+#[inline]
+pub(crate) fn encoded_bytes_max(reply: &Reply<'_>, protocol: Protocol) -> usize {
+    if protocol == Protocol::Silent { 0 } else { bytes_max(reply) }
+}
+
+#[inline]
+fn bytes_max(reply: &Reply<'_>) -> usize {
+    match reply {
+        Reply::Ok | Reply::Nil | Reply::NilArray | Reply::Bool(_) | Reply::Int(0..100) => 5,
+        Reply::Bulk(bytes) => bytes.len() + if bytes.len() < 100 { 7 } else { FRAME_BYTES_MAX },
+        other => other_bytes_max(other),
+    }
+}
+
+fn other_bytes_max(reply: &Reply<'_>) -> usize {
+    let content = match reply {
+        Reply::Ok | Reply::Nil | Reply::NilArray | Reply::Bool(_) | Reply::Int(_) => {
+            return INT_BYTES_MAX;
+        }
+        Reply::Double(_) => return DOUBLE_BYTES_MAX,
+        Reply::Error(error) => error.text().len(),
+        Reply::Status(bytes)
+        | Reply::Bulk(bytes)
+        | Reply::Verbatim(bytes)
+        | Reply::VerbatimAs(_, bytes)
+        | Reply::BigNumber(bytes)
+        | Reply::Decimal(bytes) => bytes.len(),
+        Reply::Array(all) | Reply::Set(all) | Reply::Push(all) | Reply::Several(all) => {
+            all.iter().map(bytes_max).sum()
+        }
+        Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Sections(pairs) => pairs
+            .iter()
+            .map(|(key, value)| b"*2\r\n".len() + bytes_max(key) + bytes_max(value))
+            .sum(),
+    };
+    FRAME_BYTES_MAX + content
+}
+
 /// Appends a reply.
 pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
     if protocol == Protocol::Silent {
@@ -130,6 +175,29 @@ fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The bound holds for the longest forms of each kind of reply.
+    #[test]
+    fn encoded_sizes_are_bounded() {
+        let text = |length| std::borrow::Cow::Owned(vec![b'x'; length]);
+        let mut replies = vec![Reply::Ok, Reply::Nil, Reply::NilArray, Reply::Bool(true)];
+        replies.extend([99, 100, -1, i64::MIN].map(Reply::Int));
+        replies
+            .extend([f64::MIN, -f64::MIN_POSITIVE, -1.234_567_890_123_456_7e-5].map(Reply::Double));
+        replies.extend([0, 99, 100, 100_000].map(|length| Reply::Bulk(text(length))));
+        replies.extend([
+            Reply::Verbatim(text(100_000)),
+            Reply::Pairs(vec![(Reply::Ok, Reply::Ok); 100]),
+        ]);
+        replies.push(Reply::Array(replies.clone()));
+        for (reply, protocol) in
+            replies.iter().flat_map(|it| [(it, Protocol::Resp2), (it, Protocol::Resp3)])
+        {
+            let mut out = Vec::new();
+            encode(reply, protocol, &mut out);
+            assert!(out.len() <= encoded_bytes_max(reply, protocol), "{}", out.escape_ascii());
+        }
+    }
 
     #[test]
     fn whole_doubles_are_written_as_they_print() {

@@ -1,11 +1,14 @@
 //! RESP2 and RESP3, sans-IO: bytes in, commands out; replies in, bytes out; and the other way round for clients. Limits on every length.
 
 mod decode;
+mod discard;
 mod encode;
 mod reply;
 
 pub use decode::{Decoded, Decoder, Limits};
 pub(crate) use decode::{TOO_LARGE, likely_keys, take_name_and_key};
+pub(crate) use discard::{Discard, command_name};
+pub(crate) use encode::encoded_bytes_max;
 pub use encode::{encode, encode_command};
 pub use reply::{ReplyDecodeError, read_reply};
 pub(crate) use steadfast_core::words::{quoted, words};

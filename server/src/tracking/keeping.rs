@@ -11,6 +11,8 @@ use crate::shell::Shell;
 
 /// Keys that are looked at, or told to make room, between two turns of the event loop.
 const KEYS_AT_ONCE: usize = 1000;
+/// Bytes that the table may take, however many keys it may have by the settings.
+const TABLE_BYTES_MAX: usize = 256 << 20;
 
 /// What it takes to tell clients something, beside what is told.
 macro_rules! mail {
@@ -29,18 +31,25 @@ impl<C: Clock> Shell<C> {
     /// A client that tracks has been answered a read.
     #[cold]
     pub(crate) fn remember_read(&mut self, client: &Rc<Client>, argv: &[&[u8]]) {
-        self.remember_keys(client, &keys_read(argv));
-    }
-
-    /// The same by the keys.
-    pub(crate) fn remember_keys(&mut self, client: &Rc<Client>, keys: &[impl AsRef<[u8]>]) {
         if !self.tracking.has(client.id) {
             return; // no more
         }
-        keys.iter().for_each(|key| self.tracking.table.add(key.as_ref(), client.id));
-        if self.tracking.table.is_over(self.config.tracking_table_max_keys) {
+        let limits @ (_, bytes_max) = self.table_limits();
+        for key in keys_read(argv) {
+            self.tracking.table.add(key, client.id);
+            if self.tracking.table.memory_bytes() > bytes_max {
+                self.tracking.make_room((0, bytes_max), usize::MAX, &mail!(self));
+            }
+        }
+        self.budget.set_tracking_bytes(self.tracking.table.memory_bytes());
+        if self.tracking.table.is_over(limits) {
             self.wakes.flush.notify_one();
         }
+    }
+
+    /// The most keys and bytes of the table. It may use a quarter of the memory budget for clients.
+    fn table_limits(&self) -> (usize, usize) {
+        (self.config.tracking_table_max_keys, TABLE_BYTES_MAX.min(self.budget.limit() / 4))
     }
 
     /// What was applied has changed keys that clients follow by their prefixes.
@@ -60,7 +69,7 @@ impl<C: Clock> Shell<C> {
     /// Whether there is more to tend than one turn does.
     pub(crate) fn must_tend_copies(&self) -> bool {
         let table = &self.tracking.table;
-        !table.is_tidy() || table.is_over(self.config.tracking_table_max_keys)
+        !table.is_tidy() || table.is_over(self.table_limits())
     }
 
     /// Keeps the table within its bounds, a piece at a time.
@@ -68,8 +77,8 @@ impl<C: Clock> Shell<C> {
         if !self.must_tend_copies() {
             return;
         }
-        let keys_max = self.config.tracking_table_max_keys;
-        self.tracking.make_room(keys_max, KEYS_AT_ONCE, &mail!(self));
+        let limits = self.table_limits();
+        self.tracking.make_room(limits, KEYS_AT_ONCE, &mail!(self));
         self.tracking.table.tidy(KEYS_AT_ONCE);
     }
 }

@@ -129,9 +129,9 @@ impl Tracking {
     }
 
     /// Makes room in the table by telling that some keys have changed, at most so many.
-    pub(crate) fn make_room(&mut self, keys_max: usize, count: usize, mail: &Mail<'_>) {
+    pub(crate) fn make_room(&mut self, limits: (usize, usize), count: usize, mail: &Mail<'_>) {
         for _ in 0..count {
-            if !self.table.is_over(keys_max) {
+            if !self.table.is_over(limits) {
                 return;
             }
             let Some((key, clients)) = self.table.evict() else { return };

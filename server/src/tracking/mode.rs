@@ -7,6 +7,8 @@ use steadfast_core::error::ReplyError;
 /// Prefixes of one client, which are compared with each other, and their bytes.
 const PREFIXES_MAX: usize = 1000;
 const PREFIXES_BYTES_MAX: usize = 64 << 10;
+/// The memory of a prefix besides its two copies.
+const PREFIX_OVERHEAD_BYTES: usize = 256;
 
 /// Which reads count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -53,6 +55,8 @@ pub struct Mode {
     pub said_caching: bool,
     /// What the keys begin with of which it hears.
     pub prefixes: BTreeSet<Vec<u8>>,
+    /// The memory that the node uses for those prefixes.
+    pub prefix_bytes: usize,
 }
 
 impl Mode {
@@ -105,6 +109,10 @@ impl Mode {
             prefixes.extend(is_any.then(Vec::new));
         }
         Ok(Self {
+            prefix_bytes: prefixes
+                .iter()
+                .map(|prefix| 2 * prefix.len() + PREFIX_OVERHEAD_BYTES)
+                .sum(),
             redirect: asked.redirect,
             is_broken: false,
             broadcast: asked.broadcast,

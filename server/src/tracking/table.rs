@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Bytes that the table may take, however many keys it may have by the settings.
-const TABLE_BYTES_MAX: usize = 256 << 20;
 /// What a key takes besides its bytes, and each client of it.
 const KEY_OVERHEAD_BYTES: usize = 96;
 const CLIENT_BYTES: usize = 8;
@@ -62,10 +60,14 @@ impl Table {
         self.forgotten.extend(Some(holders).filter(|holders| !holders.is_empty()));
     }
 
-    /// Whether there are more than so many keys (0 for any number), or the table has become too large.
-    pub(crate) fn is_over(&self, keys_max: usize) -> bool {
-        let bytes = self.bytes + self.items * CLIENT_BYTES;
-        keys_max > 0 && self.holders.len() > keys_max || bytes > TABLE_BYTES_MAX
+    /// The memory that the table uses.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes + self.items * CLIENT_BYTES
+    }
+
+    /// Whether there are more than `keys_max` keys (0 for any number), or the table uses more than `bytes_max`.
+    pub(crate) fn is_over(&self, (keys_max, bytes_max): (usize, usize)) -> bool {
+        keys_max > 0 && self.holders.len() > keys_max || self.memory_bytes() > bytes_max
     }
 
     /// Whether nothing is left to be freed.
@@ -126,7 +128,7 @@ mod tests {
     fn keys_are_evicted_in_turn() {
         let mut table = Table::default();
         ["a", "b", "c"].iter().for_each(|key| table.add(key.as_bytes(), 1));
-        assert!(table.is_over(2) && !table.is_over(3) && !table.is_over(0));
+        assert!(table.is_over((2, 1000)) && !table.is_over((3, 1000)) && !table.is_over((0, 1000)));
         let mut evict = || table.evict().map(|(key, clients)| (key.to_vec(), clients));
         assert_eq!(evict(), Some((b"a".to_vec(), vec![1])));
         table.add(b"a", 1);
@@ -135,8 +137,8 @@ mod tests {
             [evict(), evict(), evict(), evict()],
             [Some(b"b".to_vec()), Some(b"c".to_vec()), Some(b"a".to_vec()), None]
         );
-        let long = vec![b'k'; TABLE_BYTES_MAX];
+        let long = vec![b'k'; 1000];
         table.add(&long, 1);
-        assert!(table.is_over(0), "names may be long");
+        assert!(table.is_over((0, 1000)), "names may be long");
     }
 }

@@ -1,9 +1,11 @@
 //! Tests that run the `steadfast` binary as real processes on loopback, and tests of the generated documentation and the launch script.
 
 mod acl;
+mod backpressure;
 mod backups;
 mod blocking;
 mod certificates;
+mod client_budget;
 mod clients;
 mod cluster;
 mod discovery;

@@ -1,5 +1,6 @@
 """Nodes in control groups of 256 MB with `--maxmemory 256mb`, as in a typical Compose file. The kernel must never kill a node."""
 
+import concurrent.futures
 import contextlib
 import random
 import time
@@ -129,3 +130,67 @@ def test_full_nodes_stay_within_the_limit_during_writes_snapshots_and_restarts(s
         print(f"peak resident memory after {writes()} writes: {peak_resident_bytes(node.process.pid) >> 20} MB")
         node.process.terminate()
         assert node.process.wait(timeout=120) == 0
+
+
+@pytest.fixture
+def full_node(start_limited_nodes):
+    """A single node that holds as many values of 1000 bytes as fit. The test fails if the kernel kills it."""
+    [node] = start_limited_nodes(1)
+    client = connect(node)
+    for first in range(0, 170_000, 500):
+        pipeline = client.pipeline(transaction=False)
+        for number in range(first, first + 500):
+            pipeline.set(f"cache:{number}", b"x" * 1000)
+        pipeline.execute()
+    yield node
+    assert node.cgroup.oom_kills() == 0
+    node.assert_running()
+    print(f"peak resident memory: {peak_resident_bytes(node.process.pid) >> 20} MB")
+
+
+def test_full_node_refuses_requests_that_do_not_fit(full_node):
+    client = connect(full_node)
+    for megabytes in (22, 300):
+        with pytest.raises(redis.ResponseError, match="it was not applied"):
+            client.set("large", b"v" * (megabytes << 20))
+    assert client.exists("large") == 0
+
+
+def test_full_node_survives_slow_subscribers(full_node):
+    client = connect(full_node)
+    subscribers = [connect(full_node).pubsub() for _ in range(4)]
+    for subscriber in subscribers:
+        subscriber.subscribe("news")
+    wait_until("all are subscribed", lambda: client.pubsub_numsub("news")[0][1] == len(subscribers))
+    for _ in range(400):
+        client.publish("news", b"m" * 100_000)
+    wait_until("all are disconnected", lambda: client.info("stats")["evicted_clients"] == len(subscribers))
+
+
+def test_full_node_serves_many_clients_with_large_values(full_node):
+    value = b"v" * (1 << 20)
+
+    def write_and_read(_):
+        client = connect(full_node)
+        return all(client.set("large", value) and client.get("large") == value for _ in range(3))
+
+    with concurrent.futures.ThreadPoolExecutor(80) as pool:
+        assert all(pool.map(write_and_read, range(80)))
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_full_node_survives_deleting_its_keys(full_node, in_transaction):
+    client = connect(full_node)
+    keys = client.keys("cache:*")
+    pipeline = client.pipeline(transaction=in_transaction)
+    for arguments in ([key] for key in keys) if in_transaction else [keys]:
+        pipeline.delete(*arguments)
+    assert sum(pipeline.execute()) > 100_000 and client.dbsize() == 0
+    value = b"v" * (60 << 20)
+
+    def is_accepted():
+        with contextlib.suppress(redis.exceptions.OutOfMemoryError):
+            return client.set("large", value)
+
+    wait_until("the memory of the deleted keys is free", is_accepted, timeout=120)
+    assert client.get("large") == value

@@ -1,0 +1,67 @@
+//! Encodes transactions, and changes requests that are already encoded. The format is described in the parent module.
+
+use alloc::vec::Vec;
+
+use super::{Reader, Watched, framed, put_call, put_length};
+use crate::stamp::UnixMillis;
+
+/// Appends a request that is a transaction: its preconditions, then its calls as (database, argv).
+pub fn push_transaction(
+    batch: &mut Vec<u8>,
+    client: u64,
+    latest: UnixMillis,
+    watched: &[Watched],
+    calls: &[(u8, Vec<Vec<u8>>)],
+) {
+    push_transaction_from(
+        batch,
+        client,
+        latest,
+        watched,
+        calls.iter().map(|(db, argv)| (*db, argv)),
+    );
+}
+
+/// Appends a request that is a transaction, taking its calls from an iterator of (database, argv).
+pub fn push_transaction_from<W: AsRef<[u8]>>(
+    batch: &mut Vec<u8>,
+    client: u64,
+    latest: UnixMillis,
+    watched: &[Watched],
+    calls: impl Iterator<Item = (u8, impl AsRef<[W]>)>,
+) {
+    framed(batch, |batch| {
+        batch.push(2);
+        batch.extend_from_slice(&client.to_le_bytes());
+        batch.extend_from_slice(&latest.0.to_le_bytes());
+        put_length(batch, watched.len());
+        for watch in watched {
+            batch.push(watch.db);
+            batch.push(u8::from(watch.present));
+            batch.extend_from_slice(&watch.revision.to_le_bytes());
+            put_length(batch, watch.key.len());
+            batch.extend_from_slice(&watch.key);
+        }
+        let (count_at, mut count) = (batch.len(), 0_u32);
+        put_length(batch, 0);
+        for (db, argv) in calls {
+            put_call(batch, db, argv.as_ref());
+            count += 1;
+        }
+        batch[count_at..count_at + 4].copy_from_slice(&count.to_le_bytes());
+    });
+}
+
+/// Raises the `latest` stamp of one encoded request to at least `latest`. Returns `None` if the bytes are not a request.
+#[inline]
+pub fn raise_latest(request: &mut [u8], latest: UnixMillis) -> Option<()> {
+    let mut body = Reader { rest: request.get(4..)? };
+    if body.u8().ok()? == 4 {
+        let (_user, _renamed) = (body.word()?, body.word()?);
+        body.rest = body.rest.get(5..)?; // the length and the kind of the inner request
+    }
+    let at = request.len() - body.rest.len() + size_of::<u64>(); // after the client
+    let stamp = request.get_mut(at..)?.first_chunk_mut()?;
+    *stamp = u64::from_le_bytes(*stamp).max(latest.0).to_le_bytes();
+    Some(())
+}

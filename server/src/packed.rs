@@ -1,0 +1,71 @@
+//! Copies of commands that run later. They share one allocation, so a copy is no larger than the command was on the wire.
+
+/// The bytes of each count and length.
+const LENGTH_BYTES: usize = size_of::<u32>();
+
+/// A list of commands. Each is stored as its argument count, followed by the length and the bytes of each argument.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PackedCommands {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl PackedCommands {
+    /// A list that holds one command.
+    pub fn of(argv: &[&[u8]]) -> Self {
+        let mut packed = Self::default();
+        packed.push(argv);
+        packed
+    }
+
+    /// The bytes that `push` adds for this command.
+    pub fn bytes_of(argv: &[&[u8]]) -> usize {
+        LENGTH_BYTES + argv.iter().map(|argument| LENGTH_BYTES + argument.len()).sum::<usize>()
+    }
+
+    /// Appends a command. The size of a request is limited to less than 4 GiB.
+    pub fn push(&mut self, argv: &[&[u8]]) {
+        self.bytes.reserve(Self::bytes_of(argv));
+        self.bytes.extend_from_slice(&(argv.len() as u32).to_le_bytes());
+        for argument in argv {
+            self.bytes.extend_from_slice(&(argument.len() as u32).to_le_bytes());
+            self.bytes.extend_from_slice(argument);
+        }
+        self.count += 1;
+    }
+
+    /// The number of commands.
+    pub const fn count(&self) -> usize {
+        self.count
+    }
+
+    /// The bytes that the commands occupy.
+    pub const fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The arguments of each command, in order.
+    pub fn commands(&self) -> impl Iterator<Item = Vec<&[u8]>> {
+        let mut rest = &self.bytes[..];
+        std::iter::from_fn(move || {
+            let count = take_length(&mut rest)?;
+            let mut argv = Vec::with_capacity(count);
+            for _ in 0..count {
+                let length = take_length(&mut rest)?;
+                argv.push(rest.split_off(..length)?);
+            }
+            Some(argv)
+        })
+    }
+
+    /// The arguments of the first command.
+    pub fn first(&self) -> Vec<&[u8]> {
+        self.commands().next().unwrap_or_default()
+    }
+}
+
+fn take_length(bytes: &mut &[u8]) -> Option<usize> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    *bytes = rest;
+    Some(u32::from_le_bytes(*length) as usize)
+}
