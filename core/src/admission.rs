@@ -3,9 +3,9 @@
 //! A request that exceeds the replicated limits is rolled back. Under an evicting policy the state machine evicts keys and runs it again.
 //! Otherwise the request gets an `OOM` error.
 //!
-//! A replica also holds memory that the others may not: deleted values that are not freed yet, and old values for a snapshot in progress.
-//! If only those are in the way, the replica rolls the request back, releases them, and runs it again. The rollback is exact, so the
-//! outcome is the same on every replica.
+//! A replica also holds memory that the others may not: deleted values that are not freed yet, buffers of its clients, and old values for
+//! a snapshot in progress. If only those are in the way, the replica rolls the request back, releases them, and runs it again. The
+//! rollback is exact, so the outcome is the same on every replica.
 
 use alloc::format;
 
@@ -48,13 +48,15 @@ pub(crate) struct LocalLimits {
     total_max: u64,
     /// The least that the state has held since the last step of the snapshot in progress.
     stored_min: u64,
+    /// The part of `total_max` that the node's clients use at present.
+    lent: u64,
     /// Snapshots that were abandoned to free memory since one was last completed.
     abandoned_snapshots: u32,
 }
 
 impl Default for LocalLimits {
     fn default() -> Self {
-        Self { total_max: u64::MAX, stored_min: 0, abandoned_snapshots: 0 }
+        Self { total_max: u64::MAX, stored_min: 0, lent: 0, abandoned_snapshots: 0 }
     }
 }
 
@@ -85,6 +87,12 @@ impl StateMachine {
     /// that a snapshot holds, the snapshot is abandoned. The limit is not replicated and does not survive a restore.
     pub const fn limit_memory(&mut self, bytes: u64) {
         self.local_limits.total_max = bytes;
+    }
+
+    /// Sets the part of [`Self::limit_memory`] that this node's clients use at present. A request that needs it calls
+    /// [`Sink::recall_memory`] first.
+    pub const fn lend_memory(&mut self, bytes: u64) {
+        self.local_limits.lent = bytes;
     }
 
     /// Sets the bytes that a read may allocate on this node, for its reply and for temporary tables. A read that needs more gets an `OOM`
@@ -133,7 +141,7 @@ impl StateMachine {
             limits.total_max = self.local_limits.total_max;
             limits.stored_max = limits.total_max;
         }
-        let limit = if self.keyspace.holds_local_memory() {
+        let limit = if self.holds_local_memory() {
             limits.total_max.min(self.local_limit(limits.stored))
         } else {
             limits.total_max
@@ -141,6 +149,10 @@ impl StateMachine {
         self.keyspace.budget.start(limits.stored, limit);
         self.charged_from.set(limits.stored);
         Attempt { limits, start: self.keyspace.start(), deliveries: self.deliveries.len() }
+    }
+
+    const fn holds_local_memory(&self) -> bool {
+        self.keyspace.holds_local_memory() || self.local_limits.lent > 0
     }
 
     /// The most that the state and a request may take without releasing the memory that only this replica holds.
@@ -151,7 +163,7 @@ impl StateMachine {
         let parts = self.keyspace.room.partial_bytes;
         let beside_snapshot = local.total_max.saturating_sub(snapshot);
         let limit = beside_snapshot.max(local.stored_min + SNAPSHOT_TOLERANCE_BYTES);
-        limit.saturating_sub(self.keyspace.unfreed_bytes() + parts)
+        limit.saturating_sub(self.keyspace.unfreed_bytes() + local.lent + parts)
     }
 
     /// Snapshots that were abandoned to free memory since one was last completed. If this keeps growing, the caller should stop applying
@@ -196,7 +208,7 @@ impl StateMachine {
         self.deferred.clear();
         let (shortfall, available) = match needed {
             Some(needed) if needed <= total_max => {
-                self.release_local_memory();
+                self.release_local_memory(needed, sink);
                 return Ok(());
             }
             Some(needed) => (needed - total_max, total_max - stored),
@@ -226,19 +238,25 @@ impl StateMachine {
     }
 
     /// Releases the memory that only this replica holds, as far as `bytes` more would not fit beside it.
-    pub(crate) fn release_local_memory_for(&mut self, bytes: u64) {
+    pub(crate) fn release_local_memory_for(&mut self, bytes: u64, sink: &mut dyn Sink) {
         let stored = self.keyspace.stored_bytes();
-        while self.keyspace.holds_local_memory() && stored + bytes > self.local_limit(stored) {
-            self.release_local_memory();
+        while self.holds_local_memory() && stored + bytes > self.local_limit(stored) {
+            self.release_local_memory(stored + bytes, sink);
         }
     }
 
-    /// Frees deleted values. If there are none, abandons the snapshot in progress.
-    fn release_local_memory(&mut self) {
-        if self.keyspace.unfreed_bytes() == 0 {
+    /// Releases one kind of memory that only this replica holds, the cheapest first, because the state and a request need `bytes`.
+    fn release_local_memory(&mut self, bytes: u64, sink: &mut dyn Sink) {
+        let lent = self.local_limits.lent;
+        if self.keyspace.unfreed_bytes() > 0 {
+            while !self.keyspace.reclaim(usize::MAX) {}
+        } else if self.keyspace.holds_local_memory() {
             self.abandon_snapshot_for_memory();
+        } else {
+            let left = sink.recall_memory(bytes + self.keyspace.room.partial_bytes);
+            // If the node could free nothing, the request must run all the same.
+            self.local_limits.lent = if left < lent { left } else { 0 };
         }
-        while !self.keyspace.reclaim(usize::MAX) {}
     }
 
     /// Runs a read that is part of a request. Only the client's node runs it, so it uses that node's budget for reads. `earlier` is the

@@ -94,7 +94,7 @@ impl StateMachine {
             self.serve_waiters(rng, surroundings, sink); // some wait only while their key exists
             self.deliver(sink);
         }
-        self.release_local_memory_for(more);
+        self.release_local_memory_for(more, sink);
         self.keyspace.shortfall_of_parts(more) == 0
     }
 

@@ -37,6 +37,8 @@ const SLACK_BYTES: RangeInclusive<u64> = 8 << 20..=64 << 20;
 const COMPARED_FOR_REQUEST: usize = 5;
 /// Eviction for a large request stops after this many samples in a row without a key that may be evicted.
 const MISSES_MAX: usize = 256;
+/// Values above this size are evicted last for a large request.
+const LARGE_VALUE_BYTES: u64 = 1 << 20;
 /// Arguments of a request that are examined before it is charged. Keys among them are not evicted for it.
 const LEADING_ARGUMENTS: usize = 1024;
 /// Copies of a request that arrives in parts: the state's own, and that of its gateway or of a snapshot.
@@ -153,6 +155,8 @@ pub(crate) const USED: &[u8] = b"USED";
 /// The call by which the leader reports that a node, given by its id in digits, has left the cluster. Its room no longer limits the
 /// others. A node that is merely down keeps its limit, because it must be able to hold the state when it returns.
 pub const REMOVED: &[u8] = b"REMOVED";
+/// The call by which a node evicts a number of bytes, given in digits, because it has no memory for a large request or reply of a client.
+pub const MAKE_ROOM: &[u8] = b"MAKEROOM";
 
 /// What bounds data beside `maxmemory`.
 #[derive(Clone, Copy, Debug)]
@@ -299,8 +303,10 @@ impl Keyspace {
         samples
             .filter(|place| self.may_go(*place) && !spared.contains(self.item(*place).key))
             .min_by_key(|place| {
-                let record = self.item(*place).record;
-                if by_deadline { record.expires_at } else { record.changed }
+                let item = self.item(*place);
+                // A large value may be the one that the waiting client reads.
+                let is_large = item.used_bytes() > LARGE_VALUE_BYTES;
+                (is_large, if by_deadline { item.record.expires_at } else { item.record.changed })
             })
     }
 
@@ -399,8 +405,27 @@ impl StateMachine {
         Reply::Int(evicted)
     }
 
-    /// Evicts about `wanted` bytes for a request that lacks at least `shortfall`, and returns the bytes that were freed. Two thirds of
-    /// the room are never evicted for one request: it may turn out not to fit anyway, and must not empty the cache first.
+    /// The most that may be evicted for one request. Half of the room always stays: the request may turn out not to fit anyway, and must
+    /// not empty the cache first.
+    pub fn evictable_bytes(&self) -> u64 {
+        let Some(room) = self.keyspace.room.least.filter(|_| self.evicts()) else { return 0 };
+        self.stored_bytes().saturating_sub(room / 2).min(self.used_bytes())
+    }
+
+    /// Estimated bytes of the whole state: keys and values, scripts, functions, users, subscriptions and blocked requests.
+    pub fn stored_bytes(&self) -> u64 {
+        self.keyspace.stored_bytes()
+    }
+
+    /// Applies [`MAKE_ROOM`].
+    pub(crate) fn make_room(&mut self, bytes: &[u8], sink: &mut dyn Sink) -> Reply<'static> {
+        let bytes = parse_int(bytes).map_or(0, i64::unsigned_abs);
+        self.evict_for_request(0, bytes, None, sink);
+        Reply::Ok
+    }
+
+    /// Evicts about `wanted` bytes for a request that lacks at least `shortfall`, and returns the bytes that were freed. Evicts nothing if that would
+    /// not help.
     pub(crate) fn evict_for_request(
         &mut self,
         shortfall: u64,
@@ -408,10 +433,8 @@ impl StateMachine {
         body: Option<&Body<'_>>,
         sink: &mut dyn Sink,
     ) -> u64 {
-        let before = self.keyspace.used_bytes();
-        let kept = self.keyspace.room.least.map_or(u64::MAX, |room| room / 3 * 2);
-        let evictable = self.keyspace.stored_bytes().saturating_sub(kept).min(before);
-        if !self.evicts() || shortfall > evictable {
+        let (before, evictable) = (self.keyspace.used_bytes(), self.evictable_bytes());
+        if shortfall > evictable {
             return 0;
         }
         let calls = body.into_iter().flat_map(calls_of);

@@ -66,6 +66,11 @@ pub trait Sink {
     fn committed(&mut self) {}
     /// A request of a wanted gateway was rolled back with this error. Its reply follows.
     fn rolled_back(&mut self, _error: &ReplyError) {}
+    /// The state and a request need `bytes` together, which includes memory that this node has lent to its clients. The node must free
+    /// enough of that, and return how much is still lent (see [`StateMachine::lend_memory`]).
+    fn recall_memory(&mut self, _bytes: u64) -> u64 {
+        0
+    }
     /// That request waits for a key: its reply comes later, as `served`.
     fn blocked(&mut self, _sequence: u64, _position: u32) {}
     /// A command that has waited ends with this error. Its outcome follows.

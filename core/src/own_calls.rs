@@ -1,7 +1,7 @@
 //! What only a gateway can have said in the log, in words that name no command of the core: clients say them to their gateway, which looks
 //! at them first (`server/src/settings.rs`, `permission.rs`, `blocking.rs`). CONFIG SET of what all nodes know, changes of ACL users, and
-//! CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT, USED and REMOVED, which no client
-//! sends.
+//! CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT, MAKEROOM, USED and REMOVED,
+//! which no client sends.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -13,7 +13,7 @@ use crate::canary::{Canary, is_planted};
 use crate::commands::config::{self, ANNOUNCED, ROOM};
 use crate::commands::{Arity, CommandSpec, Docs, Flags, Group, Keys, acl};
 use crate::entry::Unblock;
-use crate::eviction::{EVICT, REMOVED, USED};
+use crate::eviction::{EVICT, MAKE_ROOM, REMOVED, USED};
 use crate::machine::{Run, Sink, StateMachine};
 use crate::number::parse_int;
 use crate::reply::Reply;
@@ -69,6 +69,9 @@ impl StateMachine {
         }
         if let [EVICT, pairs @ ..] = argv {
             return Ok(Some(self.evict(db, pairs, sink)));
+        }
+        if let [MAKE_ROOM, bytes] = argv {
+            return Ok(Some(self.make_room(bytes, sink)));
         }
         if let [REMOVED, node] = argv {
             return Ok(Some(self.forget_room(node)));

@@ -83,7 +83,7 @@ impl<C: Clock> Shell<C> {
         let data = if self.restore.is_some() {
             self.config.room_bytes()
         } else {
-            self.machine.used_bytes() + self.machine.frozen_bytes()
+            self.machine.stored_bytes() + self.machine.frozen_bytes()
         };
         budget.set_queue_bytes(self.batches.memory_bytes());
         budget.grow_data(data);
@@ -91,7 +91,11 @@ impl<C: Clock> Shell<C> {
             self.process.release_memory();
         }
         budget.set_tracking_bytes(self.tracking.table.memory_bytes());
+        budget.set_evictable(self.machine.evictable_bytes());
         budget.serve_waiters();
+        if let Some(bytes) = budget.bytes_to_evict() {
+            self.evict_for_client(bytes);
+        }
     }
 
     /// Ends the waits for memory that have lasted half of `request-timeout` while none was released.

@@ -357,7 +357,7 @@ fn decode<C: Clock>(
     is_unauthenticated: bool,
 ) -> Decoded {
     let is_early = is_unauthenticated && !shell.knows_users();
-    let (limits, usable) = (shell.limits_of(is_unauthenticated), shell.budget.usable());
+    let (limits, usable) = (shell.limits_of(is_unauthenticated), shell.budget.attainable());
     let request_bytes_max = limits.request_bytes_max.min(usable);
     decoder.limit(Limits { request_bytes_max, ..limits }, is_unauthenticated && !is_early);
     match decoder.decode(input) {

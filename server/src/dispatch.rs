@@ -230,6 +230,7 @@ impl<C: Clock> Shell<C> {
             Some(read) if spec.flags.has(commands::Flags::STALE) => {
                 let clock = self.log_time_at(self.activity.began);
                 let seed = self.figures.read_seed();
+                self.machine.limit_reads(self.budget.read_bytes());
                 let run = || self.machine.read_by(read, facts.db, argv, clock, seed);
                 match contain_read(run) {
                     ReadOutcome::Reply(reply) => answer(client, facts, &reply),
@@ -325,6 +326,7 @@ impl<C: Clock> Shell<C> {
                 let (clock, seed) =
                     (self.reading_time(facts.consistency, now), self.figures.read_seed());
                 self.machine.look_away(facts.no_touch);
+                self.machine.limit_reads(self.budget.read_bytes());
                 let read = || self.machine.read_by(handler, facts.db, argv, clock, seed);
                 let outcome = contain_read(read);
                 self.machine.look_away(false);

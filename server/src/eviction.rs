@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use steadfast_core::entry::{self, By};
 use steadfast_core::error::ReplyError;
-use steadfast_core::eviction::{REMOVED, Victim, words};
+use steadfast_core::eviction::{MAKE_ROOM, REMOVED, Victim, words};
 use steadfast_core::mark::{self, Mark};
 use steadfast_replication::gateway::{Intake, Role};
 use steadfast_replication::ports::Clock;
@@ -30,6 +30,10 @@ pub(crate) struct Eviction {
     rests_until: Duration,
     /// The parcel that last told how much this node can hold.
     room_told: u64,
+    /// The proposal that last evicted keys for a client's large request or reply.
+    for_client: u64,
+    /// No further keys are evicted for a client before this time.
+    client_rests_until: Duration,
     /// When it was last logged that writes are refused, and how many were then.
     refusal_logged: Option<(Duration, u64)>,
 }
@@ -74,6 +78,29 @@ impl<C: Clock> Shell<C> {
         mark::reached(Mark::Evicted);
         self.evict(victims);
         is_much
+    }
+
+    /// Evicts about `bytes`, because a client's request or reply does not fit beside the data. Does nothing while an earlier such eviction
+    /// is in flight, or while deleted values are still being freed.
+    pub(crate) fn evict_for_client(&mut self, bytes: u64) {
+        let passed = self.machine.gateway(self.origin.node).map_or(0, |own| own.passed);
+        let is_settled = self.eviction.for_client <= passed
+            && self.machine.unfreed() == 0
+            && self.machine.frozen_bytes() == 0;
+        let may_write = self.serving
+            && !self.closing
+            && self.importer.is_none()
+            && self.check_state_health().is_ok();
+        let now = self.clock.monotonic();
+        if is_settled
+            && may_write
+            && self.machine.evictable_bytes() > 0
+            && now >= self.eviction.client_rests_until
+        {
+            self.eviction.client_rests_until = now + FRUITLESS_REST; // all keys may be protected
+            self.eviction.for_client =
+                self.say(0, &[MAKE_ROOM.to_vec(), bytes.to_string().into_bytes()]);
+        }
     }
 
     fn evict(&mut self, mut victims: Vec<Victim>) {

@@ -20,6 +20,7 @@ use steadfast_replication::ports::Clock;
 use crate::activity::{Activity, Finished, Running};
 use crate::batch::{Batches, Origin};
 use crate::blocking::{ENDS_WAITING, Waiting, begin_to_wait, end_waiting};
+use crate::budget::Budget;
 use crate::client::Client;
 use crate::output_limit::OutputLimits;
 use crate::refusal;
@@ -68,6 +69,7 @@ pub(crate) struct Replies<'a, C> {
     pub(crate) denials: Vec<Denial>,
     pub(crate) changed: Vec<Changed>,
     pub(crate) tracking: &'a mut Tracking,
+    pub(crate) budget: &'a Budget,
     /// What the client of the request that runs is told behind its reply, of copies that are old.
     pub(crate) own: Own,
 }
@@ -163,6 +165,11 @@ impl<C: Clock> Sink for Replies<'_, C> {
 
     fn committed(&mut self) {
         self.is_transaction = true;
+    }
+
+    fn recall_memory(&mut self, bytes: u64) -> u64 {
+        self.budget.grow_data(bytes);
+        self.budget.borrowed()
     }
 
     fn rolled_back(&mut self, error: &ReplyError) {

@@ -378,7 +378,7 @@ impl Session {
         };
         multi.bytes += argv.iter().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>();
         let refusal = if multi.calls.count() >= QUEUED_CALLS_MAX
-            || multi.bytes + self.watched_bytes > bytes_max
+            || multi.bytes + self.watched.bytes > bytes_max
         {
             refusal::TRANSACTION_TOO_LARGE
         } else if fits(memory) {

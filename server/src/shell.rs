@@ -414,6 +414,7 @@ impl<C: Clock> Shell<C> {
                 watches = true;
                 self.watch_keys(client, read.db, &argv, clock)
             } else {
+                self.machine.limit_reads(self.budget.read_bytes());
                 contain_read(|| self.machine.read(read.db, &argv, clock, seed))
             };
             if self.restore.is_some() {
@@ -519,6 +520,8 @@ impl<C: Clock> Shell<C> {
         self.machine.hear_scripts(!self.activity.monitors.is_empty());
         self.machine.hear_touched(self.tracking.is_on());
         self.machine.limit_memory(self.config.apply_bytes_max());
+        self.machine.limit_reads(self.budget.logged_read_bytes());
+        self.machine.lend_memory(self.budget.borrowed());
         let mut replies = Replies {
             batches: &mut self.batches,
             waiting: &mut self.waiting,
@@ -540,6 +543,7 @@ impl<C: Clock> Shell<C> {
             denials: Vec::new(),
             changed: Vec::new(),
             tracking: &mut self.tracking,
+            budget: &self.budget,
             own: Own::default(),
         };
         for entry in entries {
@@ -571,7 +575,7 @@ impl<C: Clock> Shell<C> {
                 replies.note_expiry(began);
             }
             self.budget.set_queue_bytes(replies.batches.memory_bytes());
-            self.budget.grow_data(self.machine.used_bytes());
+            self.budget.grow_data(self.machine.stored_bytes());
             self.observer.applied(entry.index, entry.term, &entry.payload, &self.machine);
             if is_checkpoint(entry.index, before, self.machine.last_stamp().time) {
                 checkpoints.push(Checkpoint { index: entry.index, digest: self.machine.digest() });

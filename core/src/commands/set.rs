@@ -303,7 +303,7 @@ fn sdiffcard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let sets = operands(view, keys)?;
     if sets.len() > FREE_PASSES {
         // Looking up every member in every other set would be quadratic.
-        return Ok(Reply::Int(difference(&sets).len().min(limit) as i64));
+        return Ok(Reply::Int(difference(&sets, view.budget()).len().min(limit) as i64));
     }
     let Some((Some(first), others)) = sets.split_first() else { return Ok(Reply::Int(0)) };
     let is_left = |member: &Cow<'_, [u8]>| !others.iter().flatten().any(|it| it.contains(member));

@@ -15,6 +15,13 @@ pub(crate) enum Need {
 }
 
 impl Need {
+    /// The size of the whole input or reply.
+    pub(super) const fn total(self) -> usize {
+        match self {
+            Self::Input { total, .. } | Self::Output(total) => total,
+        }
+    }
+
     pub(super) const fn extra(self) -> usize {
         match self {
             Self::Input { extra, .. } | Self::Output(extra) => extra,

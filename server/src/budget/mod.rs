@@ -33,6 +33,8 @@ pub(crate) struct Budget {
     data_room: usize,
     /// The most that data have used since the allocator last returned free memory to the system.
     data_peak: Cell<usize>,
+    /// Bytes of data that may be evicted for one large request or reply.
+    evictable: Cell<usize>,
     limit: Cell<usize>,
     /// The limit for allocations that can wait.
     usable: Cell<usize>,
@@ -66,7 +68,32 @@ impl Budget {
         self.limit.get()
     }
 
-    /// The most that one request or one read reply may need.
+    /// The most that one request or one read reply may need, if keys are evicted for it.
+    #[inline]
+    pub(crate) fn attainable(&self) -> usize {
+        self.usable() + self.evictable.get()
+    }
+
+    /// Sets the bytes of data that may be evicted for one large request or reply.
+    pub(crate) fn set_evictable(&self, bytes: u64) {
+        self.evictable.set(bytes as usize);
+    }
+
+    /// Bytes of data to evict for the first waiting client whose need exceeds the whole budget; `None` if there is no such client.
+    pub(crate) fn bytes_to_evict(&self) -> Option<u64> {
+        let waiters = self.waiters.borrow();
+        let needs = waiters.iter().take(SKIPPED_MAX).filter_map(|id| self.waiter(*id));
+        let total = needs.map(|(_, need)| need.total()).find(|total| *total > self.usable())?;
+        // The margin lets `shrink_data` take effect, and absorbs writes that arrive meanwhile.
+        Some((total - self.usable() + self.guaranteed / 2) as u64)
+    }
+
+    /// The bytes that clients have borrowed from the memory for data. Requests on their way into the log are charged by the state machine.
+    pub(crate) fn borrowed(&self) -> u64 {
+        (self.used.get() - self.queue_bytes.get()).saturating_sub(self.guaranteed) as u64
+    }
+
+    /// The most that one request or one read reply may need without an eviction.
     #[inline]
     pub(crate) fn usable(&self) -> usize {
         self.usable.get()
@@ -82,6 +109,11 @@ impl Budget {
     #[inline]
     pub(crate) fn read_bytes(&self) -> u64 {
         (self.available() + self.guaranteed) as u64
+    }
+
+    /// The bytes that the reads of one logged request may allocate. They cannot wait for memory, so they always get some.
+    pub(crate) fn logged_read_bytes(&self) -> u64 {
+        self.available().max(self.guaranteed / 4) as u64
     }
 
     /// Whether at least half of the budget is free, so that connections may keep spare buffers.

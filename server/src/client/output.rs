@@ -66,7 +66,7 @@ impl Line {
             encode(reply, protocol, &mut self.output);
             return true;
         }
-        let may_fit = bytes <= self.account.budget().usable();
+        let may_fit = bytes <= self.account.budget().attainable();
         if may_fit && self.account.wait(Need::Output(self.missing(bytes))) == Verdict::Wait {
             return false;
         }

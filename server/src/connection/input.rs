@@ -100,7 +100,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                     bytes_max = FREE_INPUT_BYTES - unread;
                     Verdict::Granted
                 }
-                Reading::NextRequest if needed > account.budget().usable() => Verdict::Refused,
+                Reading::NextRequest if needed > account.budget().attainable() => Verdict::Refused,
                 Reading::NextRequest | Reading::RestOfPipeline => account.reserve_input(needed),
                 Reading::UntilClosed => Verdict::Wait,
             };

@@ -1,5 +1,6 @@
 """Nodes in control groups of 256 MB with `--maxmemory 256mb`, as in a typical Compose file. The kernel must never kill a node."""
 
+import collections
 import concurrent.futures
 import contextlib
 import random
@@ -21,6 +22,7 @@ FLAGS = "--appendonly yes --maxmemory 256mb --maxmemory-policy allkeys-lru --sav
 WRITERS, WRITES_PER_BATCH, KILLS = 4, 100, 3
 # About 70 MB. Members keep 16 MB of log for an unreachable peer, plus the entries since the second most recent snapshot.
 WRITES_TO_FORCE_A_SNAPSHOT_TRANSFER = 80_000
+OVERSIZED_SECONDS, SECONDS_BETWEEN_KILLS = 15 * 60, 30
 
 
 class LimitedNode(Node):
@@ -89,6 +91,12 @@ def start_limited_nodes(processes, binary, require):
         yield start
 
 
+def restart(node):
+    node.assert_running()
+    node.kill()
+    node.start().wait()
+
+
 def request_snapshots_until(nodes, condition):
     """Sends BGSAVE to each node once a second until `condition` is true."""
     while not condition():
@@ -150,10 +158,31 @@ def full_node(start_limited_nodes):
 
 def test_full_node_refuses_requests_that_do_not_fit(full_node):
     client = connect(full_node)
-    for megabytes in (22, 300):
+    keys = client.dbsize()
+    for command in (["SET", "large", b"v" * (300 << 20)], ["SETBIT", "large", 4_000_000_000, 1]):
         with pytest.raises(redis.ResponseError, match="it was not applied"):
-            client.set("large", b"v" * (megabytes << 20))
-    assert client.exists("large") == 0
+            client.execute_command(*command)
+    assert client.exists("large") == 0 and client.dbsize() > 0.9 * keys
+
+
+def test_full_node_evicts_keys_for_a_large_value(full_node):
+    client, value = connect(full_node), b"v" * (22 << 20)
+    assert client.set("large", value) and client.get("large") == value
+
+
+def test_full_node_survives_a_script_that_deletes_by_pattern(full_node):
+    script = "for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call('DEL', key) end"
+    connect(full_node).eval(script, 0, "cache:*")
+    assert connect(full_node).dbsize() == 0
+    restart(full_node)
+    assert connect(full_node).dbsize() == 0
+
+
+def test_full_node_survives_a_script_that_writes_too_much(full_node):
+    with pytest.raises(redis.ResponseError, match="it was not applied"):
+        connect(full_node).eval("for i = 1, 100 do redis.call('SETRANGE', 'k' .. i, 10000000, 'x') end", 0)
+    restart(full_node)
+    assert connect(full_node).exists("k1") == 0
 
 
 def test_full_node_survives_slow_subscribers(full_node):
@@ -194,3 +223,74 @@ def test_full_node_survives_deleting_its_keys(full_node, in_transaction):
 
     wait_until("the memory of the deleted keys is free", is_accepted, timeout=120)
     assert client.get("large") == value
+
+
+def oversized_commands(rng):
+    """Returns a few commands that need more memory than their size suggests. The last one may need more than a node has."""
+    key, other = f"big:{rng.randrange(4)}", f"big:{rng.randrange(4)}"
+    size = int(10 ** rng.uniform(5.5, 8.6))
+    members = [f"{rng.random()}" for _ in range(20_000)]
+    return rng.choice(
+        [
+            lambda: [["SETBIT", key, min(8 * size, 4_000_000_000), 1]],
+            lambda: [["SETRANGE", key, size, "x"], ["COPY", key, other, "REPLACE"]],
+            lambda: [["SET", key, b"v" * min(size, 80 << 20)], ["GET", key]],
+            lambda: [["SETRANGE", key, size // 8, "x"], ["BITOP", "XOR", other, key, key], ["GETDEL", other]],
+            lambda: [["SETRANGE", key, size // 8, "x"], ["DUMP", key], ["LCS", key, key]],
+            lambda: [["SADD", f"set:{key}", *members], ["SUNIONSTORE", f"set:{other}", f"set:{key}", f"set:{other}"]],
+            lambda: [["SADD", f"set:{key}", *members], ["SRANDMEMBER", f"set:{key}", -1_000_000], ["SPOP", f"set:{key}", size]],
+            lambda: [["SADD", f"set:{key}", *members], ["ZUNIONSTORE", "zset", 1, f"set:{key}"], ["ZPOPMIN", "zset", size], ["DEL", "zset"]],
+            lambda: [["RPUSH", "list", *members], ["SORT", "list", *["GET", "#"] * rng.randrange(200), "STORE", "list"], ["DEL", "list"]],
+            lambda: [["EVAL", "for i = 1, 100 do redis.call('SETRANGE', KEYS[1] .. i, ARGV[1], 'x') end", 1, key, size // 30]],
+            lambda: [["EVAL", "for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call('DEL', key) end", 0, f"{rng.randrange(10)}*"]],
+            lambda: [["PUBLISH", "news", b"m" * min(size, 30 << 20)], ["KEYS", "*"]],
+            lambda: [["DEL", key, other]],
+        ]
+    )()
+
+
+@pytest.mark.timeout(2400)
+def test_full_cluster_survives_oversized_requests_and_kills(start_limited_nodes, pytestconfig, binary):
+    seconds = pytestconfig.getoption("memory_seconds") or OVERSIZED_SECONDS
+    nodes, rng, outcomes = start_limited_nodes(3), random.Random(), collections.Counter()
+    writers = [Writer(node, seed) for seed, node in enumerate(nodes)]
+
+    def send_oversized():
+        commands, in_transaction = oversized_commands(rng), rng.random() < 0.3
+        pipeline = connect(rng.choice(nodes)).pipeline(transaction=in_transaction)
+        for command in commands:
+            pipeline.execute_command(*command)
+        try:
+            replies = pipeline.execute(raise_on_error=False)
+        except redis.RedisError as error:  # a refused transaction, or a node that was killed
+            replies = [error]
+        outcomes.update(type(reply).__name__ if isinstance(reply, Exception) else "applied" for reply in replies)
+        print(f"{time.monotonic():.1f}", in_transaction, [str(word)[:24] for command in commands for word in command[:3]], str(replies[-1])[:60])
+        time.sleep(0.3)  # lets the writers fill the cache again
+
+    with Workers(writers) as load:
+        load.wait_until("the nodes evict keys", lambda: connect(nodes[0]).info("stats")["evicted_keys"] > 0, timeout=600)
+        with Workers([send_oversized]):
+            for second in range(1, int(seconds) + 1):
+                time.sleep(1)
+                for node in nodes:
+                    node.assert_running()
+                if second % SECONDS_BETWEEN_KILLS == 0:
+                    victims = nodes if second % (4 * SECONDS_BETWEEN_KILLS) == 0 else [rng.choice(nodes)]
+                    for node in victims:
+                        node.kill()
+                    for node in victims:
+                        node.start()
+                    for node in victims:
+                        node.wait()
+        load.wait_for_progress()
+
+    def digests():
+        reports = [connect(node).info("raft") for node in nodes]
+        return {report["raft_state_digest"] for report in reports} if len({report["raft_applied_index"] for report in reports}) == 1 else None
+
+    assert len(wait_until("all nodes have applied the same entries", digests, timeout=120)) == 1
+    assert outcomes["applied"] > 0 and outcomes["OutOfMemoryError"] > 0, outcomes
+    for node in nodes:
+        assert node.cgroup.oom_kills() == 0 and "diverged" not in node.log()
+        print(f"peak resident memory: {peak_resident_bytes(node.process.pid) >> 20} MB; replies: {dict(outcomes)}")
