@@ -71,9 +71,19 @@ pub(crate) fn chunk_terms_begun(key: &[u8], value: &[u8], from: usize, to: usize
     chunk_terms(key, value, from.next_multiple_of(CHUNK_BYTES), to)
 }
 
-/// Whether the chunk terms of a value that went from one length to the other must all be taken anew.
-pub(crate) const fn changes_form(one: usize, other: usize) -> bool {
-    (one <= WHOLE_BYTES_MAX) != (other <= WHOLE_BYTES_MAX)
+/// The bytes whose chunk terms change when `edited` is overwritten in a string, which grows from the first of `lengths` to the second.
+/// The same bytes change when that edit is undone.
+pub(crate) fn rehashed_range(
+    (shorter, longer): (usize, usize),
+    edited: core::ops::Range<usize>,
+) -> (usize, usize) {
+    if (shorter <= WHOLE_BYTES_MAX) != (longer <= WHOLE_BYTES_MAX) {
+        (0, usize::MAX)
+    } else if shorter == longer {
+        (edited.start, edited.end)
+    } else {
+        (edited.start.min(shorter).saturating_sub(1), usize::MAX)
+    }
 }
 
 /// The term of a slot's last deletion; none if it never saw one.

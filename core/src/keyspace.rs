@@ -30,7 +30,7 @@ use crate::budget::Budget;
 use crate::canary::{Canary, is_planted};
 use crate::collections::{Grave, Journal};
 use crate::deletions::Deletions;
-use crate::digest::{changes_form, deletion_term};
+use crate::digest::{deletion_term, rehashed_range};
 use crate::eviction::Room;
 use crate::expiry::{Deadline, Deadlines};
 use crate::functions::Libraries;
@@ -610,13 +610,7 @@ impl Keyspace {
         let is_passing = self.is_passing(place.db, facts.1, || item.key);
         let kept = old.get(offset..end.min(length)).filter(|_| !is_passing);
         let kept: Box<[u8]> = kept.unwrap_or_default().into();
-        let (from, to) = if changes_form(length, new_length) {
-            (0, usize::MAX)
-        } else if new_length == length {
-            (offset, end)
-        } else {
-            (offset.min(length).saturating_sub(1), usize::MAX)
-        };
+        let (from, to) = rehashed_range((length, new_length), offset..end);
         let left = self.leave(place, (from, to));
         let mut slot = self.slot_mut(place);
         slot.edit_string(place.position, new_length, offset, bytes);

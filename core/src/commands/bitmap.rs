@@ -13,6 +13,7 @@ use crate::events::Class;
 use crate::number::parse_int;
 use crate::record::STRING_BYTES_MAX;
 use crate::reply::Reply;
+use crate::work::{self, FREE_PASSES};
 
 /// Bits of the largest string.
 const BITS_MAX: i64 = 8 * STRING_BYTES_MAX as i64;
@@ -231,6 +232,13 @@ fn says_change(argv: &[&[u8]]) -> bool {
 fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let operations = operations(&mut args)?;
+    let key_work = STRING_WORK_PER_BYTE * key.len();
+    work::check_excess(
+        operations.len().saturating_sub(FREE_PASSES),
+        key_work,
+        "it looks up a long key for each operation",
+    )?;
+    tx.view().work().touch(operations.len() * key_work);
     let changed = operations.iter().filter(|operation| operation.change.is_some());
     let last = changed.map(|Operation { encoding, offset, .. }| {
         ((offset + u64::from(encoding.width) - 1) / 8) as usize

@@ -1,6 +1,7 @@
 //! The way back: what a command has changed is undone, and a script that begins again finds everything as it was.
 
 use super::{Keyspace, Place, WHOLE};
+use crate::digest::rehashed_range;
 use crate::hash::hash_of;
 use crate::slot::Removal;
 use crate::telling::Lookups;
@@ -65,12 +66,14 @@ impl Keyspace {
                     let hash = hash_of(self.hash_key, self.item(place).key);
                     self.edited.remove(&hash);
                 }
-                let left = self.leave(place, WHOLE);
+                let edited = self.item(place).record.value.as_string().map_or(0, <[u8]>::len);
+                let range = rehashed_range((length, edited), offset..offset + bytes.len());
+                let left = self.leave(place, range);
                 let expires_at = self.item(place).record.expires_at;
                 let mut slot = self.slot_mut(place);
                 slot.edit_string(place.position, length, offset, &bytes);
                 slot.set_facts(place.position, (expires_at, facts.0, facts.1));
-                self.join(place, WHOLE, left);
+                self.join(place, range, left);
             }
             Undo::Moved { from, to } => self.hand_over(to, from),
             Undo::Renamed { db, key, was_listed } => drop(self.moved.set(db, &key, was_listed)),

@@ -199,6 +199,30 @@ fn many_small_operands_cost_their_sum() {
     assert_too_long(&mut world, &format!("SDIFFSTORE to long{sets}"), "long members");
 }
 
+/// Undoing an edit of a long string costs as much as the edit, not as much as the string.
+#[test]
+fn undoing_small_edits_is_cheap() {
+    let mut world = World::new();
+    world.say("SETRANGE bits 4000000 x");
+    let mut untouched = world.restored(1 << 20);
+    let edits =
+        (0..300).map(|number| format!("SETBIT bits {} 1;APPEND bits more;", number * 99_991));
+    let script = edits.collect::<Vec<_>>().concat() + "SETRANGE bits 4100000 y;!panic";
+    let before = world.machine.work_instructions();
+    assert!(world.script(&script).starts_with("-ERR internal error"));
+    let work = world.machine.work_instructions() - before;
+    assert!(work < 5_000_000, "{work}");
+    untouched.say("GET nosuch");
+    assert_eq!(world.machine.digest(), untouched.machine.digest());
+}
+
+/// BITFIELD limits the product of its operations and the length of its key.
+#[test]
+fn bitfield_limits_operations_on_a_long_key() {
+    let line = format!("BITFIELD {}{}", "k".repeat(1_000_000), " INCRBY u8 0 1".repeat(10_000));
+    assert_too_long(&mut World::new(), &line, "long key");
+}
+
 /// SORT limits the product of elements and patterns, and of elements and a weight that they share.
 #[test]
 fn sort_limits_its_patterns() {

@@ -110,8 +110,9 @@ pub(crate) fn joined(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
     for (at, word) in words.iter().enumerate() {
         let ends = word.last() == Some(&b')');
         open = match open.take() {
-            Some((from, selector)) => {
-                let selector = [&selector, &b" "[..], word].concat();
+            Some((from, mut selector)) => {
+                selector.push(b' ');
+                selector.extend_from_slice(word);
                 if ends {
                     rules.push(selector);
                     None
