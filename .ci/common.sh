@@ -61,7 +61,7 @@ start_in_background() {
   (
     renice --priority 19 --pid "$BASHPID" >/dev/null
     for name in "$@"; do run_step "$name"; done
-  ) </dev/null >"$results/background.log" 2>&1 &
+  ) </dev/null >>"$results/background.log" 2>&1 &
   background=$!
   set +m
 }
