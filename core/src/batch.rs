@@ -143,6 +143,10 @@ impl StateMachine {
                 sink.running(Some(request));
                 let source = source(request, position);
                 let origin = Origin::of(request, rng.next(), wants, source);
+                if sink.skips(request) {
+                    self.skip(request); // after its seed was drawn, so that later requests keep theirs
+                    continue;
+                }
                 let handled = self.request(request, origin, &mut argv, surroundings, sink);
                 let handled = Some(handled).filter(|_| wants);
                 self.tell_outcome((sequence, position), request, handled, sink);

@@ -52,6 +52,7 @@ mod own_calls;
 mod prefetch;
 mod reclaim;
 mod record;
+mod recovery;
 mod request;
 mod rng;
 mod scripts;

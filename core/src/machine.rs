@@ -60,6 +60,11 @@ pub trait Sink {
     fn begins(&mut self) {}
     /// A request of any gateway is about to run, or with `None`, a batch has ended.
     fn running(&mut self, _request: Option<&Request<'_>>) {}
+    /// Called before each request of any gateway; true leaves the request out. Only offline recovery may return true: a replica that
+    /// skipped a request would diverge from the others.
+    fn skips(&mut self, _request: &Request<'_>) -> bool {
+        false
+    }
     /// A command of a wanted gateway has run. Its reply follows, or that of its transaction.
     fn ran(&mut self, _ran: &Ran<'_>) {}
     /// The reply that follows is that of a transaction.

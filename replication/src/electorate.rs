@@ -48,6 +48,13 @@ impl Electorate {
         self.halves().all(few)
     }
 
+    /// Whether these nodes are more than half of each set. False if no voters are known.
+    pub fn is_majority(&self, nodes: &BTreeSet<u64>) -> bool {
+        let most =
+            |half: &[u64]| half.iter().filter(|id| nodes.contains(id)).count() * 2 > half.len();
+        !self.voters.is_empty() && self.halves().all(most)
+    }
+
     /// Whether each set can do without one of its voters, and still has more than one left.
     pub fn can_spare_one(&self) -> bool {
         self.halves().map(<[u64]>::len).min().is_some_and(|least| least > 2)

@@ -10,6 +10,7 @@ use crate::client_tool::{TlsArgs, cli_options};
 use crate::config::{Directive, Effect, directives};
 use crate::info::REDIS_VERSION;
 use crate::migration::{ExportArgs, ImportArgs, RestoreArgs};
+use crate::recover_tool::RecoverArgs;
 
 /// A replicated cache behind the Redis protocol whose acknowledged writes and locks hold.
 #[derive(Debug, Parser)]
@@ -92,6 +93,8 @@ pub enum Command {
     Restore(RestoreArgs),
     /// Write a dump.rdb that Redis loads, out of a data directory.
     Export(ExportArgs),
+    /// Build a new data directory from those of stopped nodes: after the loss of a quorum, damage, or a request that cannot be applied.
+    Recover(RecoverArgs),
     /// Run what a container is told to, as the official image of Redis does: flags or a file for a server, or a program.
     #[command(disable_help_flag = true, disable_version_flag = true)]
     Container(ContainerArgs),
@@ -136,9 +139,9 @@ pub enum Inspected {
     Log {
         /// The directory.
         dir: String,
-        /// The first entry.
-        #[arg(long, default_value_t = 0)]
-        from: u64,
+        /// The first entry. It may be before the newest snapshot, as far as the log has not been compacted.
+        #[arg(long)]
+        from: Option<u64>,
         /// The last one.
         #[arg(long, default_value_t = u64::MAX)]
         to: u64,

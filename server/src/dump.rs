@@ -21,7 +21,6 @@ use tokio::sync::mpsc;
 use crate::awaiting::Awaited;
 use crate::budget::Account;
 use crate::client::Client;
-use crate::config::users;
 use crate::redis_files::{RdbWriter, Reads};
 use crate::refusal;
 use crate::shell::{Owner, Shell, fill};
@@ -117,7 +116,7 @@ impl Dump {
         }
         self.pending_bytes = STEP_BYTES; // the next value may have begun
         let state = self.state.state();
-        let file = self.file.get_or_insert_with(|| begin(state, self.reads, out));
+        let file = self.file.get_or_insert_with(|| RdbWriter::for_state(state, self.reads, out));
         let all = keys.iter().all(|key| file.key(key, out));
         all.then_some(()).ok_or_else(|| "a value that needs a later version of RDB".to_owned())
     }
@@ -127,26 +126,12 @@ impl Dump {
             return Err("the snapshot could not be read to its end".to_owned());
         }
         let state = self.state.state();
-        let mut file = self.file.take().unwrap_or_else(|| begin(state, self.reads, out));
+        let mut file =
+            self.file.take().unwrap_or_else(|| RdbWriter::for_state(state, self.reads, out));
         file.end(out);
         out.extend_from_slice(self.end_mark.as_bytes());
         Ok(false)
     }
-}
-
-/// The head, and what the state holds beside keys and is not to get lost: users and shared settings, which Redis passes over, and
-/// libraries of functions.
-fn begin(state: &StateMachine, reads: Reads, out: &mut Vec<u8>) -> RdbWriter {
-    let mut file = RdbWriter::new(reads, state.last_stamp().time.0, out);
-    for (name, value) in state.settings().all() {
-        file.fact("steadfast-setting", format!("{name} {value}").as_bytes(), out);
-    }
-    // As it is at first, `default` has the password of whichever node it is on.
-    for (name, user) in state.users().iter().filter(|_| !state.users().are_untouched()) {
-        file.fact("steadfast-user", &users::line(name, &user.rules()), out);
-    }
-    state.libraries().for_each(|library| file.library(library, out));
-    file
 }
 
 impl<C: Clock> Shell<C> {

@@ -1,6 +1,7 @@
 //! `steadfast inspect`: what stands in the log and in the snapshot of a data directory, for people and as lines of JSON. Changes nothing.
 #![allow(clippy::print_stdout)] // a tool on the command line
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use serde::Serialize;
@@ -13,12 +14,17 @@ use steadfast_replication::storage::{LogEntry, Recovered, recovered};
 
 use crate::adapters::FileDisk;
 use crate::cli::Inspected;
+use crate::logged_requests::RequestNumbers;
+use crate::replay;
 
 /// One line; what does not apply is left out.
 #[derive(Clone, Debug, Default, Serialize)]
 struct Line {
     #[serde(skip_serializing_if = "Option::is_none")]
     entry: Option<u64>,
+    /// The number of the request within its entry, as `steadfast recover --skip` takes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     term: Option<u64>,
     /// Log time in milliseconds since the Unix epoch.
@@ -52,6 +58,7 @@ impl Line {
     fn plain(&self) -> String {
         let numbers = [
             ("entry", self.entry.map(|number| number.to_string())),
+            ("request", self.request.map(|number| number.to_string())),
             ("term", self.term.map(|number| number.to_string())),
             ("time", self.time.map(|number| number.to_string())),
             ("node", self.node.map(|number| number.to_string())),
@@ -68,18 +75,22 @@ impl Line {
     }
 }
 
-/// Prints it; fails if the directory can't be read, or no node would start with it.
+/// Prints it; fails if the directory can't be read. The readable entries of a damaged log are printed, with a warning.
 pub fn run(what: &Inspected) -> ExitCode {
-    let (Inspected::Log { dir, json, .. } | Inspected::Snapshot { dir, json, .. }) = what;
-    let read = FileDisk::existing(dir)
-        .and_then(|disk| recovered(&disk).map_err(|error| error.to_string()));
-    let told = read.and_then(|found| {
-        tell(&found, what, |line| {
-            let text =
-                if *json { serde_json::to_string(line).unwrap_or_default() } else { line.plain() };
-            println!("{text}");
-        })
-    });
+    let (Inspected::Log { json, .. } | Inspected::Snapshot { json, .. }) = what;
+    let mut print = |line: &Line| {
+        let text =
+            if *json { serde_json::to_string(line).unwrap_or_default() } else { line.plain() };
+        println!("{text}");
+    };
+    let told = match what {
+        Inspected::Log { dir, from, to, no_values, .. } => {
+            print_log(dir, *from, *to, *no_values, &mut print)
+        }
+        Inspected::Snapshot { dir, keys, .. } => FileDisk::existing(dir)
+            .and_then(|disk| recovered(&disk).map_err(|error| error.to_string()))
+            .and_then(|found| tell_snapshot(&found, *keys, &mut print)),
+    };
     match told {
         Ok(()) => ExitCode::SUCCESS,
         Err(text) => {
@@ -89,21 +100,30 @@ pub fn run(what: &Inspected) -> ExitCode {
     }
 }
 
-fn tell(found: &Recovered, what: &Inspected, mut print: impl FnMut(&Line)) -> Result<(), String> {
-    match what {
-        Inspected::Log { from, to, no_values, .. } => {
-            let wanted = found.entries.iter().filter(|entry| (*from..=*to).contains(&entry.index));
-            for entry in wanted {
-                lines_of(entry, *no_values).iter().for_each(&mut print);
-            }
-            Ok(())
-        }
-        Inspected::Snapshot { keys, .. } => tell_snapshot(found, *keys, &mut print),
+fn print_log(
+    dir: &str,
+    from: Option<u64>,
+    to: u64,
+    no_values: bool,
+    print: &mut impl FnMut(&Line),
+) -> Result<(), String> {
+    let log = replay::open(Path::new(dir))?;
+    log.damage().for_each(|damage| eprintln!("steadfast: warning: {damage}"));
+    let from = from.unwrap_or_else(|| log.newest_snapshot() + 1);
+    let mut numbers = RequestNumbers::default();
+    // Earlier entries may hold the first parts of a large request.
+    for entry in log.entries(0..=to) {
+        let entry = entry.map_err(|error| error.to_string())?;
+        let is_shown = entry.index >= from;
+        let lines = lines_of(&entry, no_values || !is_shown, &mut numbers);
+        lines.iter().filter(|_| is_shown).for_each(&mut *print);
     }
+    Ok(())
 }
 
 /// All that an entry says, a line each.
-fn lines_of(entry: &LogEntry, no_values: bool) -> Vec<Line> {
+fn lines_of(entry: &LogEntry, no_values: bool, numbers: &mut RequestNumbers) -> Vec<Line> {
+    numbers.next_entry();
     let (mut lines, mut time) = (Vec::new(), None);
     if entry.kind != 0 {
         lines.push(Line::of("members change"));
@@ -115,7 +135,7 @@ fn lines_of(entry: &LogEntry, no_values: bool) -> Vec<Line> {
                 time = Some(stamp.time.0);
                 for op in ops {
                     match op {
-                        Ok(op) => op_says(&op, no_values, &mut lines),
+                        Ok(op) => op_says(&op, no_values, numbers, &mut lines),
                         Err(error) => lines.push(Line::of(error.to_string())),
                     }
                 }
@@ -129,8 +149,19 @@ fn lines_of(entry: &LogEntry, no_values: bool) -> Vec<Line> {
     lines
 }
 
-fn op_says(op: &Op<'_>, no_values: bool, lines: &mut Vec<Line>) {
+fn op_says(op: &Op<'_>, no_values: bool, numbers: &mut RequestNumbers, lines: &mut Vec<Line>) {
     let of_node = |node: u64, what: &str| Line { node: Some(node), ..Line::of(what) };
+    let node = if let Op::Parcel(proposal) = op { proposal.node } else { 0 };
+    numbers.visit(op, |number, request| {
+        let from = Line { request: Some(number), ..of_node(node, "") };
+        match request {
+            Some(request) => {
+                let from = Line { client: Some(request.client), ..from };
+                request_says(&request.body, &from, no_values, lines);
+            }
+            None => lines.push(Line { what: "the end of a large request".to_owned(), ..from }),
+        }
+    });
     lines.push(match op {
         Op::Bootstrap { cluster_id, .. } => Line::of(format!("cluster {cluster_id:032x} begins")),
         Op::Register { node, .. } => of_node(*node, "the node starts"),
@@ -139,17 +170,11 @@ fn op_says(op: &Op<'_>, no_values: bool, lines: &mut Vec<Line>) {
         Op::Away { node, .. } => of_node(*node, "the node is back"),
         Op::Tick => Line::of("time passes"),
         Op::Level(level) => Line::of(format!("semantics level {level} begins")),
-        Op::Parcel(parcel) if parcel.part != Part::Whole => {
+        Op::Parcel(parcel) if parcel.part == Part::More => {
             let what = format!("{} bytes of a large request", parcel.bytes.len());
             of_node(parcel.node, &what)
         }
-        Op::Parcel(parcel) => {
-            for request in entry::decode_batch(parcel.bytes).flatten() {
-                let from = Line { client: Some(request.client), ..of_node(parcel.node, "") };
-                request_says(&request.body, &from, no_values, lines);
-            }
-            return;
-        }
+        Op::Parcel(_) => return,
     });
 }
 

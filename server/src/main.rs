@@ -12,7 +12,7 @@ use steadfast_server::cli::{Command, CommandLine, server_options, server_version
 use steadfast_server::config::{Config, LogFormat, Started};
 use steadfast_server::{
     Parts, Placement, check_tool, client_tool, cluster_tool, container, inspect_tool, logs,
-    metrics, migration, run,
+    metrics, migration, recover_tool, run,
 };
 use tokio::runtime::{Builder, LocalOptions};
 
@@ -31,6 +31,7 @@ fn main() -> ExitCode {
         Command::Backup(args) => client_tool::backup(&args),
         Command::Restore(args) => migration::restore(&args),
         Command::Export(args) => migration::export(&args),
+        Command::Recover(args) => recover_tool::run(&args),
         Command::Container(args) => container::run(&args.words),
         Command::Server(args) => serve(&args.words),
         Command::Completions { shell } => print(&CommandLine::completions(shell)),

@@ -16,6 +16,11 @@ pub(super) fn is_aside(name: &str) -> bool {
     name.starts_with(ASIDE)
 }
 
+/// The name that a quarantined file had before; none for any other file.
+pub(super) fn original_name(name: &str) -> Option<&str> {
+    name.strip_prefix(ASIDE)
+}
+
 fn aside(name: &str) -> String {
     format!("{ASIDE}{name}")
 }

@@ -114,10 +114,15 @@ impl Span {
         segments: impl Iterator<Item = &'a SegmentFacts>,
         range: EntryRange,
     ) -> Self {
-        let EntryRange { first, last, terms } = range;
-        let segments = segments.skip_while(|facts| facts.last_index < first);
+        let segments = segments.skip_while(|facts| facts.last_index < range.first);
         let segments = segments.map(|facts| (facts.segment, facts.first_group, HEADER_BYTES));
-        Self { storage_id, segments: segments.collect(), next: first, last, terms, bytes: 0 }
+        Self::at(storage_id, segments.collect(), range)
+    }
+
+    /// Entries in the records that begin at these locations: segment, group number and offset.
+    pub(super) fn at(storage_id: u128, segments: Vec<(u64, u64, u64)>, range: EntryRange) -> Self {
+        let EntryRange { first, last, terms } = range;
+        Self { storage_id, segments, next: first, last, terms, bytes: 0 }
     }
 
     /// The first entry of each term.

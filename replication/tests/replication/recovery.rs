@@ -7,6 +7,8 @@ mod copies;
 
 mod restores;
 
+mod salvage;
+
 mod snapshots;
 
 mod syncs;

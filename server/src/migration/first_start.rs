@@ -31,7 +31,7 @@ use crate::secret::Secret;
 use crate::shell::SharedShell;
 
 /// Stands in the data directory while it is being filled.
-pub(super) const UNDER_WAY: &str = "import-under-way";
+pub(crate) const UNDER_WAY: &str = "import-under-way";
 /// The same before it has its name.
 const PART: &str = "import-under-way.part";
 /// Bytes on their way to the node.

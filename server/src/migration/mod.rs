@@ -14,10 +14,9 @@ mod source;
 mod tally;
 mod target;
 mod tool;
-mod untouched;
 
 pub use arguments::{ExportArgs, ImportArgs, RestoreArgs};
 pub use export::run as export;
-pub(crate) use first_start::serve_first;
 pub use first_start::{Import, Predecessor, predecessor};
+pub(crate) use first_start::{UNDER_WAY, serve_first};
 pub use tool::{import, restore};

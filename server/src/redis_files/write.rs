@@ -10,6 +10,7 @@ use steadfast_core::reply::Reply;
 use steadfast_core::snapshot::Dumped;
 
 use super::rdb::opcode;
+use crate::config::users;
 
 /// What Redis 7.0 reads; and, for hashes whose fields have deadlines, what 7.4 does.
 const VERSION: u16 = 10;
@@ -50,6 +51,21 @@ impl RdbWriter {
             writer.fact(name, value.as_bytes(), out);
         }
         writer
+    }
+
+    /// Writes the head and everything in a state apart from its keys: libraries of functions, and the ACL users and shared settings, which
+    /// Redis ignores and `steadfast restore` reads.
+    pub fn for_state(state: &StateMachine, reads: Reads, out: &mut Vec<u8>) -> Self {
+        let mut file = Self::new(reads, state.last_stamp().time.0, out);
+        for (name, value) in state.settings().all() {
+            file.fact("steadfast-setting", format!("{name} {value}").as_bytes(), out);
+        }
+        // Until users are changed, `default` has the password of whichever node it is on.
+        for (name, user) in state.users().iter().filter(|_| !state.users().are_untouched()) {
+            file.fact("steadfast-user", &users::line(name, &user.rules()), out);
+        }
+        state.libraries().for_each(|library| file.library(library, out));
+        file
     }
 
     fn put(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
@@ -127,8 +143,7 @@ impl RdbWriter {
     }
 }
 
-/// Writes all keys of a state, and its libraries of functions; answers how many keys. None if the file turns out to need `Reads::Redis74`,
-/// and has to be begun anew.
+/// Writes a whole state and returns the number of keys. None if the file turns out to need `Reads::Redis74`, and has to be started again.
 ///
 /// # Errors
 /// The system's.
@@ -138,12 +153,7 @@ pub fn write_state(
     mut out: impl Write,
 ) -> io::Result<Option<u64>> {
     let mut bytes = Vec::new();
-    let mut file = RdbWriter::new(reads, machine.last_stamp().time.0, &mut bytes);
-    for library in machine.libraries() {
-        file.library(library, &mut bytes);
-        out.write_all(&bytes)?;
-        bytes.clear();
-    }
+    let mut file = RdbWriter::for_state(machine, reads, &mut bytes);
     for db in 0..DATABASES {
         let mut cursor = b"0".to_vec();
         loop {

@@ -1,0 +1,74 @@
+//! A read-only view of a data directory that can show quarantined files (`damaged-…`) under their original names.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use crate::ports::Disk;
+
+/// Selected files of a directory. Every operation that would change the directory fails.
+pub(super) struct ReadOnly<D> {
+    disk: Arc<D>,
+    /// The name on disk of each visible file.
+    names: BTreeMap<String, String>,
+}
+
+impl<D> ReadOnly<D> {
+    /// `names` has a pair for each visible file: its name in the view, and its name on disk.
+    pub(super) fn new(disk: &Arc<D>, names: impl Iterator<Item = (String, String)>) -> Self {
+        Self { disk: Arc::clone(disk), names: names.collect() }
+    }
+
+    /// The names of the visible files, sorted.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.names.keys().map(String::as_str)
+    }
+
+    fn on_disk<'a>(&'a self, name: &'a str) -> &'a str {
+        self.names.get(name).map_or(name, String::as_str)
+    }
+}
+
+fn refused<T>() -> io::Result<T> {
+    Err(io::ErrorKind::ReadOnlyFilesystem.into())
+}
+
+impl<D: Disk> Disk for ReadOnly<D> {
+    type File = D::File;
+
+    fn open(&self, name: &str) -> io::Result<D::File> {
+        self.disk.open(self.on_disk(name))
+    }
+
+    fn create(&self, _name: &str) -> io::Result<D::File> {
+        refused()
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        Ok(self.names().map(str::to_owned).collect())
+    }
+
+    fn rename(&self, _from: &str, _to: &str) -> io::Result<()> {
+        refused()
+    }
+
+    fn remove(&self, _name: &str) -> io::Result<()> {
+        refused()
+    }
+
+    async fn sync_directory(&self) -> io::Result<()> {
+        refused()
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(0)
+    }
+
+    fn birth(&self, name: &str) -> io::Result<Option<u128>> {
+        self.disk.birth(self.on_disk(name))
+    }
+
+    fn describe(&self, name: &str) -> String {
+        self.disk.describe(self.on_disk(name))
+    }
+}
