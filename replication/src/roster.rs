@@ -64,6 +64,15 @@ impl Roster {
         Self { version: 0, members: listed.collect(), gone: BTreeMap::new() }
     }
 
+    /// Takes the address of each member that has none from `members`. A node that was started without `--cluster` has none.
+    pub(crate) fn fill_addresses(&mut self, members: &[Member]) {
+        for member in members {
+            if let Some(listed) = self.members.get_mut(&member.id).filter(|it| it.host.is_empty()) {
+                (listed.host, listed.port) = (member.host.clone(), member.port);
+            }
+        }
+    }
+
     /// The entry that made it.
     pub fn version(&self) -> u64 {
         self.version

@@ -294,13 +294,14 @@ impl<D: Disk> Opened<D> {
         let restore = |_| self.store.restore(&link).unwrap_or_else(|| mpsc::channel(1).1);
         let restore = snapshot.as_ref().map(restore);
         let told = roster_of(&self.meta);
-        let membership = snapshot.as_ref().map_or_else(
+        let mut membership = snapshot.as_ref().map_or_else(
             || {
                 let record = Record::decode(&self.meta.formation).unwrap_or_default();
                 founders(&record, &self.config.members, &told)
             },
             |meta| meta.membership.clone(),
         );
+        membership.roster.fill_addresses(&self.config.members); // nodes that join learn them from the member list
         let listed = &membership.roster;
         let roster = if listed.is_newer_than(&told) { listed.clone() } else { told };
         let (replayed, replay) = self.replayed.unzip();
