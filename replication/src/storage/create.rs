@@ -59,6 +59,7 @@ pub async fn create<D: Disk>(
         }
     })?;
     store.sync().await?;
+    store.create_end_file().await?;
     store.opened_at = store.group;
     origin::mark(&*store.disk, storage_id).await?;
     store.save_meta(meta).await

@@ -104,6 +104,11 @@ impl LogEnd {
         Ok(Some(Self { position, may_be_ahead }))
     }
 
+    /// The recorded segment, group and index.
+    pub(super) const fn position(&self) -> Position {
+        self.position
+    }
+
     /// Describes the record, for `steadfast check`.
     pub(super) fn describe(&self) -> String {
         if self.is_clean_stop() {

@@ -207,6 +207,30 @@ fn a_damaged_node_is_salvaged_up_to_the_last_good_entry() {
     assert_eq!(Recovery::of(&[&dir], &[ACCEPT]).answers("DBSIZE"), "8");
 }
 
+/// A zeroed tail and a missing last segment look like a shorter log. Only the recorded end of the log reveals them.
+#[test]
+fn a_lost_tail_is_reported() {
+    for is_removed in [false, true] {
+        let dir = stopped_node();
+        let (last_write, _) = locate(dir.path(), "key29");
+        let segment = named(dir.path(), "log-").pop().expect("there are segments");
+        if is_removed {
+            fs::remove_file(segment).expect("it is there");
+        } else {
+            let mut bytes = fs::read(&segment).expect("it is there");
+            bytes[64..].fill(0); // everything after the header
+            fs::write(segment, bytes).expect("it is writable");
+        }
+        Recovery::of(&[&dir], &[]).fails_with(ACCEPT);
+        let recovery = Recovery::of(&[&dir], &[ACCEPT]);
+        let range =
+            recovery.report.lines().find_map(|it| it.strip_suffix(" are unreadable or missing"));
+        let last_lost = range.and_then(|range| range.rsplit(' ').next()?.parse().ok());
+        assert!(last_lost >= Some(last_write), "{}", recovery.report);
+        assert_eq!(recovery.answers("EXISTS key0 key20 key29"), "2");
+    }
+}
+
 /// Mistakes in the arguments are refused, and nothing is written.
 #[test]
 fn wrong_arguments_are_refused() {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use raft::eraftpb::ConfChangeType;
 
 use super::files::{read_front, read_part};
+use super::log_end::{self, LogEnd};
 use super::record::{HEADER_BYTES, SegmentHeader};
 use super::segment::segment_of;
 use super::set_aside::original_name;
@@ -42,6 +43,8 @@ struct Identity {
     storage_id: u128,
     /// A group of the log that is known to have been durable.
     durable_group: u64,
+    /// The end of the log as the node last recorded it; all zero if that is unknown.
+    recorded: log_end::Position,
     is_copy: bool,
     /// Reasons why the directory may lack entries, however intact its log looks.
     doubts: Vec<String>,
@@ -112,8 +115,10 @@ impl<D: Disk> Salvage<D> {
                 Err(error) => return Err(error),
             }
         }
-        let may_lack_tail = log.may_lack_tail(durable_group);
+        let lacks_segment = segments.last() < Some(&identity.recorded.segment);
+        let may_lack_tail = lacks_segment || log.may_lack_tail(durable_group);
         if may_lack_tail {
+            log.reached.index = log.reached.index.max(identity.recorded.index);
             log.damage.push("the end of the log may be missing".to_owned());
         }
         Ok(Self { disk, identity, snapshots, log, committed, may_lack_tail })
@@ -248,8 +253,14 @@ impl Identity {
             }
             checked => checked?,
         }
-        let (durable_group, is_copy) = (durable_group.unwrap_or(0), origin == Origin::Copy);
-        Ok(Some(Self { meta, storage_id, durable_group, is_copy, doubts }))
+        let recorded = LogEnd::read(disk, Some(storage_id), names)?.map(|end| end.position());
+        if recorded.is_none() {
+            doubts.push(format!("{} is missing or damaged", disk.describe(log_end::NAME)));
+        }
+        let recorded = recorded.unwrap_or_default();
+        let durable_group = durable_group.unwrap_or(0).max(recorded.group);
+        let is_copy = origin == Origin::Copy;
+        Ok(Some(Self { meta, storage_id, durable_group, recorded, is_copy, doubts }))
     }
 }
 

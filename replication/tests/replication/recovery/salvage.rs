@@ -68,11 +68,9 @@ fn damage_is_never_silent() {
                 let is_complete = check(files, format!("{name} at {at}"));
                 assert!(is_complete || !name.starts_with("snapshot-"), "one snapshot is enough");
             }
-            if *name != last_segment(&files) {
-                let mut files = files.clone();
-                files.remove(name);
-                check(files, format!("without {name}"));
-            }
+            let mut files = files.clone();
+            files.remove(name);
+            check(files, format!("without {name}"));
         }
         assert!(lossless > 100 && lossy > 100, "{lossless} and {lossy}");
     });
