@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use crate::acl::Origin;
 use crate::admission::REQUEST_TOO_LARGE;
 use crate::canary::{Canary, is_planted};
-use crate::entry::{self, Body, EntryError, Parcel, Part, Request};
+use crate::entry::{self, Body, EntryError, Parcel, Part, Request, Unblock};
 use crate::eviction::PART_COPIES;
 use crate::gateway::Dropped;
 use crate::keyspace::{Intent, PREFETCHED_KEYS_MAX};
@@ -54,6 +54,17 @@ impl StateMachine {
                     Dropped::Expired => Outcome::TooLate,
                     Dropped::TooLarge => {
                         self.statistics.refused_full += 1;
+                        // The request is gone, but it keeps its number among the requests of this entry.
+                        let body = Body::Unblock { client: 0, how: Unblock::Gone };
+                        let placeholder = Request {
+                            by: None,
+                            client: entry::NODE_ITSELF,
+                            latest: self.stamp.time,
+                            body,
+                        };
+                        sink.running(Some(&placeholder));
+                        sink.skips(&placeholder);
+                        sink.running(None);
                         Outcome::Reply(Reply::Error(REQUEST_TOO_LARGE))
                     }
                 };

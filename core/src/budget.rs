@@ -187,9 +187,7 @@ impl Budget {
 
 /// Makes room for `additional` bytes. The capacity grows by an eighth, so that little of a large buffer is unused.
 pub(crate) fn grow(bytes: &mut Vec<u8>, additional: usize) {
-    const DOUBLING_MAX: usize = 64 << 10;
     if bytes.capacity() - bytes.len() < additional {
-        let spare = (bytes.len() / 8).max(bytes.len().min(DOUBLING_MAX));
-        bytes.reserve_exact(additional.max(spare));
+        bytes.reserve_exact(additional.max(bytes.len() / 8));
     }
 }

@@ -93,6 +93,8 @@ pub(crate) struct Keyspace {
     touched: bool,
     /// The first revision of the running request, or of the script that runs in it; `u64::MAX` until that changes something.
     first_revision: u64,
+    /// The revision at the end of the last request.
+    committed_revision: u64,
     /// The sum of the databases' `used_bytes`.
     used_bytes: u64,
     pub(crate) budget: Rc<Budget>,
@@ -250,6 +252,7 @@ impl Keyspace {
             revision: 0,
             touched: false,
             first_revision: u64::MAX,
+            committed_revision: 0,
             used_bytes: 0,
             budget: Rc::default(),
             scripts: Scripts::default(),
@@ -353,6 +356,7 @@ impl Keyspace {
             self.moved.clear();
         }
         self.pubsub.commit();
+        self.committed_revision = self.revision;
         self.telling.touches.settle();
         (self.touched, self.first_revision) = (false, u64::MAX);
         self.reclaim.settle();
@@ -642,7 +646,7 @@ impl Keyspace {
         let old = core::mem::replace(&mut self.databases[db], empty);
         self.reclaim.note(KEYS_PER_DATABASE, 0);
         self.used_bytes -= old.used_bytes;
-        let is_repeated = old.flushed_at >= self.first_revision;
+        let is_repeated = old.flushed_at > self.committed_revision;
         self.undo.push(Undo::Flushed { db, old: Box::new(old), is_repeated });
         let waited_for = self.waiters.ending_in(db);
         self.work.build(waited_for.len());

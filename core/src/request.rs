@@ -85,6 +85,9 @@ impl StateMachine {
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
     ) -> Result<Option<Reply<'static>>, Aborted> {
+        if !self.reserve_argv(core::iter::once(*call), argv) {
+            return Ok(None);
+        }
         match self.call(call, origin, argv, &mut 0, surroundings, sink)? {
             Blocking::Done(reply) => Ok(Some(reply)),
             Blocking::Wait(wait) => {
@@ -112,6 +115,9 @@ impl StateMachine {
             mark::reached(Mark::ExecAborted);
             return Ok(Reply::NilArray);
         }
+        if !self.reserve_argv(transaction.calls(), argv) {
+            return Ok(Reply::Nil);
+        }
         let mut rng = Rng::seeded(origin.seed);
         let (mut replies, mut read_bytes) = (Vec::new(), 0);
         let mut work = TransactionBudget::new(*transaction, self.keyspace.settings());
@@ -119,11 +125,13 @@ impl StateMachine {
             if !self.keyspace.budget.admits(REPLY_BYTES) {
                 break;
             }
+            // Every command draws its seed, because only some replicas refuse a read.
+            let origin = Origin { seed: rng.next(), context: Context::Multi, ..origin };
             if let Some(refusal) = work.admit(&self.keyspace, &call)? {
                 replies.extend(origin.wanted.then_some(Reply::Error(refusal)));
                 continue;
             }
-            let origin = Origin { seed: rng.next(), context: Context::Multi, ..origin };
+
             let reply = match self.call(&call, origin, argv, &mut read_bytes, surroundings, sink)? {
                 Blocking::Done(reply) => reply,
                 Blocking::Wait(_) => nothing_came(argv),
@@ -134,6 +142,26 @@ impl StateMachine {
             }
         }
         Ok(Reply::Array(replies))
+    }
+
+    /// Reserves `argv` for the longest of `calls`, and returns whether it fits.
+    #[inline]
+    fn reserve_argv<'e>(
+        &self,
+        calls: impl Iterator<Item = Call<'e>>,
+        argv: &mut Vec<&'e [u8]>,
+    ) -> bool {
+        // Only a request that arrived in parts can have very many arguments.
+        if self.keyspace.room.partial_bytes == 0 {
+            return true;
+        }
+        let count = calls.map(|call| call.arguments().count()).max().unwrap_or(0);
+        let fits = self.keyspace.budget.admits(count * size_of::<&[u8]>());
+        if fits {
+            argv.clear();
+            argv.reserve_exact(count);
+        }
+        fits
     }
 
     /// Whether a watched key has not changed since `revision`.
@@ -167,15 +195,6 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) -> Result<Blocking, Aborted> {
         let refused = |error| Ok(Blocking::Done(Reply::Error(error)));
-        // Only a request that arrived in parts can have very many arguments.
-        if self.keyspace.room.partial_bytes > 0 {
-            let count = call.arguments().count();
-            if !self.keyspace.budget.admits(count * size_of::<&[u8]>()) {
-                return Ok(Blocking::Done(Reply::Nil));
-            }
-            argv.clear();
-            argv.reserve_exact(count);
-        }
         call.argv_into(argv);
         let db = usize::from(call.db);
         if db >= DATABASES {

@@ -28,7 +28,7 @@ pub const PARCELS_INFLIGHT_MAX: usize = 64;
 /// Bytes of those parcels, after which the event loop keeps requests to itself.
 pub const PARCELS_INFLIGHT_BYTES_MAX: usize = 16 << 20;
 /// The most bytes of proposals that are sent to the leader before the first of them is applied. This paces the parts of a large request.
-pub const PARCELS_WINDOW_BYTES: usize = 4 << 20;
+pub const PROPOSAL_WINDOW_BYTES: usize = 4 << 20;
 /// Largest parcel: larger batches travel as parts, so that heartbeats never queue behind a huge value. Frames, entries and raft
 /// messages are cut to the same size: a link of 400 kB/s carries one of them within an election timeout.
 pub const PARCEL_BYTES_MAX: usize = 256 << 10;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
 
-use crate::gateway::PARCELS_WINDOW_BYTES;
+use crate::gateway::PROPOSAL_WINDOW_BYTES;
 
 /// Ticks without progress after which everything is sent again.
 const RESEND_TICKS: u64 = 10;
@@ -56,7 +56,7 @@ impl Outbox {
         }
         let (mut parcels, mut bytes) = (Vec::new(), 0);
         for (sequence, op) in &self.parcels {
-            if bytes >= PARCELS_WINDOW_BYTES {
+            if bytes >= PROPOSAL_WINDOW_BYTES {
                 break;
             }
             bytes += op.len();
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn only_a_window_is_sent() {
         let mut outbox = Outbox::default();
-        let part = Bytes::from(vec![0; PARCELS_WINDOW_BYTES / 4]);
+        let part = Bytes::from(vec![0; PROPOSAL_WINDOW_BYTES / 4]);
         (1..=10).for_each(|sequence| outbox.push(sequence, part.clone()));
         assert_eq!(outbox.due(1, 5, 0).1.len(), 4);
         outbox.passed(3, true, 1);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::entry;
 use steadfast_core::stamp::UnixMillis;
-use steadfast_replication::gateway::PARCELS_WINDOW_BYTES;
+use steadfast_replication::gateway::PROPOSAL_WINDOW_BYTES;
 use steadfast_replication::ports::Clock;
 
 use crate::client::{Client, Place, WaitingRead};
@@ -102,7 +102,7 @@ impl<C: Clock> Shell<C> {
         let now = if self.is_alone() { UnixMillis(u64::MAX) } else { self.log_time() };
         let timeout = u64::try_from(self.config.request_timeout().as_millis()).unwrap_or(u64::MAX);
         move |bytes| {
-            let windows = 1 + (bytes / PARCELS_WINDOW_BYTES) as u64;
+            let windows = 1 + (bytes / PROPOSAL_WINDOW_BYTES) as u64;
             UnixMillis(now.0.saturating_add(timeout.saturating_mul(windows)))
         }
     }
@@ -154,6 +154,13 @@ impl<C: Clock> Shell<C> {
     /// Whether requests have waited for `request-timeout` without any entry being applied.
     pub(crate) fn is_stalled(&self) -> bool {
         self.backpressure.stalled_for >= self.config.request_timeout()
+    }
+
+    /// Counts a step of the snapshot as progress, if writes are waiting for that snapshot.
+    pub(crate) fn note_snapshot_progress(&mut self) {
+        if self.snapshot_strain() >= 1.0 {
+            self.backpressure.stalled_for = Duration::ZERO;
+        }
     }
 
     /// Checks whether an entry was applied since the last call. Returns the time since then that counts as waiting.

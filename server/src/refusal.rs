@@ -205,7 +205,7 @@ pub(crate) fn reply_untrusted(health: StateHealth) -> ReplyError {
     };
     ReplyError::made(format!(
         "UNKNOWN the command was handed to the cluster and may be applied, but this node cannot give its reply because its data {why}. \
-         Look on another node before you send it again"
+         Check on another node whether it was applied before you retry"
     ))
 }
 

@@ -89,7 +89,11 @@ impl<C: Clock> Shell<C> {
     /// Requests a snapshot if the log has become expensive to replay.
     pub(crate) fn limit_replay_work(&mut self) {
         // Replication publishes a snapshot's index before it reports the end of the snapshot, so the index is read second.
-        if self.closing || self.restore.is_some() || self.is_saving() {
+        if self.closing
+            || self.restore.is_some()
+            || self.is_saving()
+            || self.check_state_health().is_err()
+        {
             return;
         }
         let work = self.replay_work.remaining(self.status.snapshot_index());
@@ -100,6 +104,9 @@ impl<C: Clock> Shell<C> {
 
     /// Whether the shutdown should keep the log open for a snapshot. Requests that snapshot, once.
     pub(crate) fn awaits_last_snapshot(&mut self) -> bool {
+        if self.check_state_health().is_err() {
+            return false; // a replay from the older snapshot may still give the right state
+        }
         let is_saving = self.is_saving();
         let work = self.replay_work.remaining(self.status.snapshot_index());
         let Some(shutdown) = &mut self.replay_work.shutdown else { return false };

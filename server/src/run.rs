@@ -70,7 +70,7 @@ pub enum Placement {
     Tasks,
 }
 
-/// Sees the state change, for checks. The `steadfast` program always uses `()`, which does nothing.
+/// Follows the entries that are applied: the simulator checks them, and the `steadfast` program records which one is running.
 pub trait Observer {
     /// The data directory was opened, and this start's incarnation drawn.
     fn opened(&self, _incarnation: u64) {}

@@ -594,7 +594,8 @@ impl<C: Clock> Shell<C> {
         let index = self.machine.applied_index();
         let own = self.machine.gateway(self.origin.node);
         let own = own.filter(|gateway| gateway.incarnation == self.origin.incarnation);
-        if own.is_some() && !self.serving && self.state_health == StateHealth::Healthy {
+        // A diverged node refuses commands on its data, but must accept the RAFT commands that let its repair go on.
+        if own.is_some() && !self.serving {
             self.serving = true;
             self.observer.serving();
             self.greet_early();

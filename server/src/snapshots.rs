@@ -151,6 +151,7 @@ impl<C: Clock> Shell<C> {
             }
         };
         let took = self.note_step(began);
+        self.note_snapshot_progress();
         self.activity.saves.keeps(self.machine.frozen_bytes());
         if !bytes.is_empty() || is_last {
             room.send(Piece { bytes: Bytes::from(bytes), is_last });

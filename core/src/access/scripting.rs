@@ -239,7 +239,7 @@ impl<'a> Txn<'a> {
 
     /// Undoes what the script wrote.
     fn take_back(&mut self) {
-        self.keyspace.roll_back(self.script.start.mark);
+        self.keyspace.take_back(self.script.start);
         self.db = self.script.db;
         self.script.calls = 0;
         self.keyspace.telling.forget_calls();

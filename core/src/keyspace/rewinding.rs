@@ -123,10 +123,15 @@ impl Keyspace {
         }
     }
 
-    /// Goes back there.
-    pub(crate) fn rewind(&mut self, start: Start) {
+    /// Undoes the changes since `start`, and releases their charge.
+    pub(crate) fn take_back(&mut self, start: Start) {
         self.roll_back(start.mark);
         self.undo.forget_copies(start.copied);
+    }
+
+    /// Goes back there.
+    pub(crate) fn rewind(&mut self, start: Start) {
+        self.take_back(start);
         self.acl.denials.truncate(start.denials);
         self.telling.forget_lookups(start.lookups);
         for key in self.ready.drain(start.signals.min(self.ready.len())..) {

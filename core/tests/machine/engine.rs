@@ -521,7 +521,7 @@ fn exec_keeps_errors_in_its_array() {
 
 /// A panic becomes the error of its own command, in a batch and in EXEC; its neighbours stand.
 #[test]
-fn a_panic_is_one_commands_error() {
+fn a_panic_rolls_back_its_request_only() {
     let mut world = World::new();
     let eval = vec![b"EVAL".to_vec(), b"SET a 1;DEL b;!panic".to_vec(), b"0".to_vec()];
     let heard = world.run(0, &[words("SET b 1"), eval.clone(), words("INCR b")]);
@@ -529,7 +529,8 @@ fn a_panic_is_one_commands_error() {
     assert!(heard.words()[1].starts_with("-ERR internal error"), "{heard:?}");
     assert_eq!(heard.words()[2], ":2");
     let reply = world.exec(&[], &[(0, words("INCR b")), (0, eval), (0, words("INCR b"))]);
-    assert!(reply.starts_with("[:3 -ERR internal error") && reply.ends_with(" :4]"), "{reply}");
+    assert!(reply.starts_with("-ERR internal error"), "{reply}");
+    assert_eq!(world.read("GET b"), "2", "the whole transaction is rolled back");
     assert_eq!(world.read("EXISTS a"), ":0");
     assert_eq!(world.machine.statistics().contained_panics, 2);
 }

@@ -113,6 +113,24 @@ fn the_commands_of_a_request_share_its_budget() {
     assert_eq!(world.say("DBSIZE"), ":1");
 }
 
+/// Each flush keeps a database for the rollback, also if every one is in a script of its own.
+#[test]
+fn repeated_flushes_are_charged() {
+    let flush = vec![b"EVAL".to_vec(), b"SET a 1;FLUSHDB".to_vec(), b"0".to_vec()];
+    assert_refused(&with_room(8).exec(&[], &vec![(0, flush); 1000]));
+}
+
+/// A string that grows gets little spare capacity, because spare capacity is not charged.
+#[test]
+fn appending_does_not_double_a_string() {
+    let mut world = with_room(3);
+    let body: String =
+        fill(&mut world, 1500)[..1500].iter().map(|key| format!("APPEND {key} x;")).collect();
+    world.say(&format!("CONFIG SET room-bytes {}", 8 * MIB));
+    let (reply, peak) = peak_of(|| world.script(&body));
+    assert!(reply == ":1501" && peak < 1500 * 1000, "{reply} {peak}");
+}
+
 /// A read that exceeds the budget of its node fails alone. The transaction around it is applied, as on the other replicas.
 #[test]
 fn reads_have_a_local_budget() {

@@ -404,8 +404,11 @@ fn eval(body: &str) -> Words {
 fn reads_of_a_transaction_never_stop_its_writes() {
     // SCAN is charged for all hash slots, but returns at once in an empty database.
     let mut world = World::new();
-    let mut replica = World::new();
+    let members: String = (0..1000).map(|number| format!(" {number}")).collect();
+    world.say(&format!("SADD set{members}"));
+    let mut replica = world.restored(1000);
     let mut calls = vec![(1, words("SCAN 0")); 80_000];
+    calls.push((0, words("SPOP set"))); // its seed must not depend on the reads that were refused
     calls.push((0, words("INCR rounds")));
     let reply = world.exec(&[], &calls);
     assert!(

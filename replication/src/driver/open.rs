@@ -38,7 +38,8 @@ impl fmt::Display for OpenError {
                 "{error}. This node does not start, so that it can't serve or vote on less than it promised; no file was changed. \
                  If this is one of several nodes, the others hold the data: replace this node by a new one with an empty \
                  directory (steadfast cluster replace). If it is alone, restore a backup of the directory: empty it, unpack the \
-                 backup, and wait until `tar` has ended. Or keep what is still readable, and start from NEW_DIR after: {}",
+                 backup, and wait until `tar` has ended. To salvage the readable data instead, run this and then start the \
+                 node from NEW_DIR: {}",
                 error.salvage_command().unwrap_or_default()
             ),
             Self::Store(error) => error.fmt(f),

@@ -172,8 +172,8 @@ pub(super) fn check(
         }));
     }
     Ok(Some(format!(
-        "the log is shorter than {} records: {}. That is normal for a backup of a running node, which need not hold what was written after \
-         it began. Otherwise acknowledged writes were lost",
+        "the log is shorter than {} records: {}. This is expected in a backup of a running node. If this is not a backup, \
+         acknowledged writes were lost",
         disk.describe(NAME),
         end.missing_after(scan.reach)
     )))

@@ -433,7 +433,9 @@ impl<D: Disk> Writer<D> {
             LogRequest::SaveMeta { meta, vital } => {
                 let done = match self.store.save_meta(meta).await {
                     Err(error) if !vital && error.is_no_space() => {
-                        tracing::warn!("no room to update the file `meta`; it is tried again");
+                        tracing::warn!(
+                            "failed to update the file `meta` because the disk is full; retrying"
+                        );
                         LogDone::MetaWithoutRoom
                     }
                     saved => saved.map(|()| LogDone::MetaSaved)?,

@@ -137,7 +137,8 @@ impl Position {
         };
         format!(
             "stop the node and run `steadfast recover --dir {} --output NEW_DIR --skip {target} --accept-loss`. That writes a new data \
-             directory without {lost}.",
+             directory without {lost}. In a cluster, stop ALL nodes and give a --dir for each, or writes that this node lacks are lost \
+             (docs/disaster-recovery.md).",
             dir.display()
         )
     }

@@ -436,7 +436,7 @@ pub(super) const TABLE: &[Directive] = &[
         "memory-limit",
         Form::Memory(0, i64::MAX as u64),
         "bytes of memory that this process may take; 0 for what its container or control group is given, or else the machine's memory. Data \
-         fills three quarters of it at the most, on all nodes that of the one which has least",
+         may use at most three quarters of the smallest node's limit",
         Effect::Start(own(
             |c| c.memory_limit.to_string(),
             |c, text| put(&mut c.memory_limit, text),

@@ -64,6 +64,12 @@ fn state_in(dir: &Path) -> Result<(StateMachine, String), String> {
         })?;
         log = replay::open(dir)?;
     }
+    if log.meta().is_some_and(|meta| meta.lost_to.is_some()) {
+        return Err(format!(
+            "the state in {} had diverged from the other nodes and was not repaired yet. Nothing was written. Export another node.",
+            dir.display()
+        ));
+    }
     log.damage().for_each(|damage| eprintln!("{damage}"));
     let end = log.end().index;
     if end == 0 {

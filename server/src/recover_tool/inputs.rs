@@ -21,7 +21,12 @@ impl Input<'_> {
 
     /// Whether its node was removed from the cluster, or had a diverged state that was not repaired yet.
     fn is_excluded(&self) -> bool {
-        self.log.meta().is_some_and(|meta| meta.barred.is_some() || meta.lost_to.is_some())
+        self.has_diverged() || self.log.meta().is_some_and(|meta| meta.barred.is_some())
+    }
+
+    /// Whether the snapshots in the directory may hold a wrong state.
+    fn has_diverged(&self) -> bool {
+        self.log.meta().is_some_and(|meta| meta.lost_to.is_some())
     }
 
     /// Whether the directory holds everything that its node confirmed as a member.
@@ -51,7 +56,9 @@ impl<'a> Inputs<'a> {
         let best = |only_reliable: bool| {
             let candidates = all.iter().enumerate().rev();
             let candidates = candidates.filter(|(_, input)| input.is_reliable() || !only_reliable);
-            candidates.max_by_key(|(_, input)| (input.log.end(), input.is_reliable()))
+            candidates.max_by_key(|(_, input)| {
+                (!input.has_diverged(), input.log.end(), input.is_reliable())
+            })
         };
         // What another directory has beyond the best log of a reliable majority was never committed.
         let of_majority = best(true).filter(|(_, input)| {
@@ -80,7 +87,11 @@ impl<'a> Inputs<'a> {
             let (dir, end) = (input.dir.display(), input.log.end());
             println!("{dir}: node {node}, readable up to entry {} (term {})", end.index, end.term);
             input.log.damage().for_each(|damage| println!("  Damage: {damage}."));
-            if input.is_excluded() {
+            if input.has_diverged() {
+                println!(
+                    "  The state of this node had diverged from the others, so its data may be wrong."
+                );
+            } else if input.is_excluded() {
                 println!("  This node had been excluded from its cluster.");
             }
             if input.log.is_copy() {
@@ -110,7 +121,12 @@ impl<'a> Inputs<'a> {
         if !source.log.is_complete() {
             risks.push(format!("{} may lack entries after entry {end}", source.dir.display()));
         }
-        if source.is_excluded() {
+        if source.has_diverged() {
+            risks.push(format!(
+                "the state in {} had diverged, so its data may be wrong",
+                source.dir.display()
+            ));
+        } else if source.is_excluded() {
             risks.push(format!("the node of {} had been excluded", source.dir.display()));
         }
         let is_single = source.node().is_some_and(|node| voters.ids().eq([node]));

@@ -105,7 +105,9 @@ fn recover(args: &RecoverArgs) -> Result<(), String> {
 /// Prints why acknowledged writes may be missing, and fails unless the operator has accepted that.
 fn confirm(risks: &[String], accept_loss: bool) -> Result<(), String> {
     if risks.is_empty() {
-        println!("No acknowledged write is missing.");
+        println!(
+            "No acknowledged write is missing, unless a directory is a copy that was taken before its node stopped."
+        );
         return Ok(());
     }
     risks.iter().for_each(|risk| println!("Possible loss: {risk}."));
