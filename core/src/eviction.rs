@@ -424,8 +424,8 @@ impl StateMachine {
         Reply::Ok
     }
 
-    /// Evicts about `wanted` bytes for a request that lacks at least `shortfall`, and returns the bytes that were freed. Evicts nothing if that would
-    /// not help.
+    /// Evicts about `wanted` bytes for a request that lacks at least `shortfall`, and returns the bytes that were freed. Evicts
+    /// nothing if that would not help.
     pub(crate) fn evict_for_request(
         &mut self,
         shortfall: u64,

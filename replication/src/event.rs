@@ -235,6 +235,8 @@ pub enum Output {
         to: u64,
         /// Encoded ops.
         ops: Vec<Bytes>,
+        /// Whether they were sent to this leader before.
+        is_repeat: bool,
     },
     /// Send the newest snapshot to a peer, with this message.
     SendSnapshot {

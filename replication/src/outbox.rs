@@ -41,11 +41,15 @@ impl Outbox {
         }
     }
 
+    /// Whether proposals were sent to this leader, and none has been applied for so long that they may be lost.
+    pub(crate) fn is_stalled(&self, leader: u64, term: u64, tick: u64) -> bool {
+        let waiting = !self.registered || self.parcels.front().is_some();
+        waiting && self.sent_to == (leader, term) && tick >= self.moved_at + RESEND_TICKS
+    }
+
     /// What is to be sent to this leader of this term now: whether the registration goes first, and the parcels.
     pub(crate) fn due(&mut self, leader: u64, term: u64, tick: u64) -> (bool, Vec<Bytes>) {
-        let waiting = !self.registered || self.parcels.front().is_some();
-        let stalled = waiting && tick >= self.moved_at + RESEND_TICKS;
-        let again = self.sent_to != (leader, term) || stalled;
+        let again = self.sent_to != (leader, term) || self.is_stalled(leader, term, tick);
         if again {
             if self.sent > self.passed {
                 mark::reached(Mark::ParcelResent);

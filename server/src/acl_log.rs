@@ -93,7 +93,8 @@ impl AclLog {
             text.truncate(TEXT_BYTES_MAX);
             text.shrink_to_fit();
         }
-        refused.client.truncate(refused.client.floor_char_boundary(TEXT_BYTES_MAX));
+        let end = (0..=TEXT_BYTES_MAX).rfind(|end| refused.client.is_char_boundary(*end));
+        refused.client.truncate(end.unwrap_or(0));
         refused.client.shrink_to_fit();
         let count = match refused.reason.name() {
             "auth" => &mut self.counts.auth,

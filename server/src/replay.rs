@@ -99,7 +99,7 @@ pub(crate) fn replay(
         match restore(log, start) {
             Ok(machine) => return watched(|running| apply(log, machine, to, skips, running)),
             Err(error) => {
-                failure = Some(format!("cannot load the snapshot at entry {start}: {error}."))
+                failure = Some(format!("cannot load the snapshot at entry {start}: {error}."));
             }
         }
     }

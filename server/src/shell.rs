@@ -514,14 +514,19 @@ impl<C: Clock> Shell<C> {
         }
     }
 
-    fn apply(&mut self, entries: &[Committed]) {
-        let mut checkpoints = Vec::new();
-        let now = self.clock.monotonic();
+    /// Gives the state machine the node-local settings that it needs to apply entries.
+    fn prepare_machine(&mut self) {
         self.machine.hear_scripts(!self.activity.monitors.is_empty());
         self.machine.hear_touched(self.tracking.is_on());
         self.machine.limit_memory(self.config.apply_bytes_max());
         self.machine.limit_reads(self.budget.logged_read_bytes());
         self.machine.lend_memory(self.budget.borrowed());
+    }
+
+    fn apply(&mut self, entries: &[Committed]) {
+        let mut checkpoints = Vec::new();
+        let now = self.clock.monotonic();
+        self.prepare_machine();
         let mut replies = Replies {
             batches: &mut self.batches,
             waiting: &mut self.waiting,
@@ -724,9 +729,9 @@ impl<C: Clock> Shell<C> {
             }
         };
         if only_ticks {
-            self.rounds.overdue_ticks(until, refuse)
+            self.rounds.overdue_ticks(until, refuse);
         } else {
-            self.rounds.overdue(until, refuse)
+            self.rounds.overdue(until, refuse);
         }
     }
 

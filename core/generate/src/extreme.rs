@@ -24,7 +24,7 @@ const NUMBERS: [&str; 12] = [
 
 /// Commands that create two keys of each type: one with `elements` short elements, and one with a few elements of `bytes` bytes.
 pub fn large_data(elements: usize, bytes: usize) -> Vec<Words> {
-    let line = |text: &str| -> Words { text.split(' ').map(|word| word.into()).collect() };
+    let line = |text: &str| -> Words { text.split(' ').map(Into::into).collect() };
     let long = |letter: char| letter.to_string().repeat(bytes);
     let many = |head: &str, each: &dyn Fn(usize) -> String| {
         line(&(0..elements).fold(head.to_owned(), |all, number| all + " " + &each(number)))
@@ -111,7 +111,7 @@ pub fn extreme_call(
         };
         *argument = text.into_bytes();
     }
-    spec.name.split('|').map(|word| word.into()).chain(arguments).collect()
+    spec.name.split('|').map(Into::into).chain(arguments).collect()
 }
 
 /// The type of the keys that a command works on. A command of any other group gets keys of any type.

@@ -6,6 +6,9 @@ use steadfast_core::machine::StateMachine;
 use crate::allocations::peak_of;
 use crate::world::{NODE, Words, World, batch, words};
 
+/// Sends a request and returns its reply.
+type Request<'a> = &'a dyn Fn(&mut World) -> String;
+
 const MIB: usize = 1 << 20;
 
 /// A state whose smallest node has room for this many MiB of data. A request may take 16 MiB more, of which data may take 8.
@@ -63,7 +66,7 @@ fn a_request_over_budget_is_refused() {
 #[test]
 fn a_transaction_over_budget_is_rolled_back() {
     let mut world = with_room(8);
-    let fields: String = (0..2000).map(|number| format!(" f{number} v")).collect();
+    let fields = (0..2000).map(|number| format!(" f{number} v")).collect::<Vec<_>>().concat();
     for line in ["SET a 1", "SET text abcdef", "RPUSH queue 1 2 3", &format!("HSET hash{fields}")] {
         world.say(line);
     }
@@ -106,7 +109,10 @@ fn a_transaction_over_budget_is_rolled_back() {
 #[test]
 fn the_commands_of_a_request_share_its_budget() {
     let mut world = with_room(8);
-    let body: String = (0..100).map(|number| format!("SETRANGE k{number} 1000000 x;")).collect();
+    let body = (0..100)
+        .map(|number| format!("SETRANGE k{number} 1000000 x;"))
+        .collect::<Vec<_>>()
+        .concat();
     assert_refused(&world.script(&body));
     assert_eq!(world.say("SETRANGE big 2000000 x"), ":2000001");
     assert_refused(&world.exec(&[], &transaction(&["GETEX big PERSIST"; 20])));
@@ -124,8 +130,11 @@ fn repeated_flushes_are_charged() {
 #[test]
 fn appending_does_not_double_a_string() {
     let mut world = with_room(3);
-    let body: String =
-        fill(&mut world, 1500)[..1500].iter().map(|key| format!("APPEND {key} x;")).collect();
+    let body = fill(&mut world, 1500)[..1500]
+        .iter()
+        .map(|key| format!("APPEND {key} x;"))
+        .collect::<Vec<_>>()
+        .concat();
     world.say(&format!("CONFIG SET room-bytes {}", 8 * MIB));
     let (reply, peak) = peak_of(|| world.script(&body));
     assert!(reply == ":1501" && peak < 1500 * 1000, "{reply} {peak}");
@@ -181,7 +190,7 @@ fn many_deletions_are_undone() {
     world.say("EXPIRE k5 100");
     world.say(&format!("CONFIG SET room-bytes {}", 2 * MIB));
     world.say(&format!("SET k7 {}", "v".repeat(1000)));
-    let body: String = keys.iter().map(|key| format!("DEL {key};")).collect();
+    let body = keys.iter().map(|key| format!("DEL {key};")).collect::<Vec<_>>().concat();
     let before = world.read("KEYS *");
     let (used, revision) = (world.machine.used_bytes(), world.machine.revision());
     assert_refused(&world.script(&format!("{body}SETBIT k 4000000000 1")));
@@ -270,7 +279,7 @@ fn a_snapshot_gives_way_to_a_request() {
     let mut full = with_room(12);
     let delete_all = format!("DEL {}", fill(&mut full, 1000).join(" "));
     let refill = transaction(&["INCR n", "SETRANGE big 11000000 x", "INCR n"]);
-    let requests: [(&dyn Fn(&mut World) -> String, bool); 3] = [
+    let requests: [(Request<'_>, bool); 3] = [
         (&|world| world.say("DEL k1 k2"), true),
         (&|world| world.say(&delete_all), false),
         (&|world| world.say("FLUSHALL") + &world.exec(&[], &refill), false),

@@ -404,7 +404,7 @@ fn eval(body: &str) -> Words {
 fn reads_of_a_transaction_never_stop_its_writes() {
     // SCAN is charged for all hash slots, but returns at once in an empty database.
     let mut world = World::new();
-    let members: String = (0..1000).map(|number| format!(" {number}")).collect();
+    let members = (0..1000).map(|number| format!(" {number}")).collect::<Vec<_>>().concat();
     world.say(&format!("SADD set{members}"));
     let mut replica = world.restored(1000);
     let mut calls = vec![(1, words("SCAN 0")); 80_000];

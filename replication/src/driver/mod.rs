@@ -711,7 +711,9 @@ impl<N: Net, C: Clock> Running<N, C> {
                 let frame = PeerFrame { raft: Some(message), ..PeerFrame::telling(word) };
                 self.links.send(to, &frame);
             }
-            Output::Forward { to, ops } => self.forward(to, ops),
+            // On a slow link, copies of proposals that are still queued would delay the new ones.
+            Output::Forward { to, is_repeat: true, .. } if self.links.has_queued_ops(to) => {}
+            Output::Forward { to, ops, .. } => self.forward(to, ops),
             Output::SendSnapshot { message } => {
                 let to = message.to;
                 self.announced.insert(to, message);

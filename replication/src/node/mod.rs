@@ -649,6 +649,7 @@ impl Node {
         self.note_role(now, wall_ms);
         let (leader, term) = (self.leader_id(), self.term());
         if leader != 0 {
+            let is_repeat = self.outbox.is_stalled(leader, term, self.ticks);
             let (register, mut ops) = self.outbox.due(leader, term, self.ticks);
             if register {
                 let (node, incarnation) = (self.config.node_id, self.config.incarnation);
@@ -658,7 +659,7 @@ impl Node {
             if leader == self.config.node_id {
                 ops.into_iter().for_each(|op| self.gather(leader, op));
             } else if !ops.is_empty() {
-                self.outputs.push_back(Output::Forward { to: leader, ops });
+                self.outputs.push_back(Output::Forward { to: leader, ops, is_repeat });
             }
             self.serve_reads(now, leader, term);
         }

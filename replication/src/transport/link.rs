@@ -220,6 +220,11 @@ impl<N: Net> Links<N> {
         }
     }
 
+    /// Whether frames other than Raft messages are waiting in a peer's queue.
+    pub fn has_queued_ops(&self, to: u64) -> bool {
+        self.peers.get(&to).is_some_and(|peer| peer.queue.has_ops())
+    }
+
     /// Puts a frame into every peer's queue.
     pub fn send_all(&self, frame: &PeerFrame) {
         self.peers.values().for_each(|peer| peer.queue.push(frame));

@@ -80,6 +80,10 @@ impl Queue {
         (Self { peer, raft, ops, monotonic }, waiting)
     }
 
+    pub(super) fn has_ops(&self) -> bool {
+        self.ops.waiting_bytes.get() > 0
+    }
+
     pub(super) fn push(&self, frame: &PeerFrame) {
         let lane = if frame.raft.is_some() { &self.raft } else { &self.ops };
         lane.push(Queued::of(frame, &self.monotonic));

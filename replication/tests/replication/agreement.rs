@@ -336,7 +336,7 @@ fn who_is_behind_is_found_out() {
         let net = MemoryNet::new();
         let nodes = three(&net).await;
         let reach = |node: &Running, digest| {
-            node.send(Intake::Checkpoint(Checkpoint { index: 64, digest }))
+            node.send(Intake::Checkpoint(Checkpoint { index: 64, digest }));
         };
         nodes[..2].iter().for_each(|node| net.cut(node.id, nodes[2].id));
         nodes[..2].iter().for_each(|node| reach(node, 7));

@@ -238,7 +238,7 @@ impl World {
                     assert_eq!(message.from, id, "nobody speaks in another's name");
                     self.network.push((message.to, Input::Peer { message, word }));
                 }
-                Output::Forward { to, ops } => {
+                Output::Forward { to, ops, .. } => {
                     self.network.push((to, Input::Forwarded { from: id, ops }));
                 }
                 Output::SendSnapshot { mut message } => {
