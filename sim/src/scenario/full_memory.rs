@@ -5,7 +5,7 @@ use crate::plan::Plan;
 use crate::workload::Kind;
 
 /// Less than the keys take that clients use here.
-const BYTES: u64 = 250;
+const BYTES: u64 = 380;
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);

@@ -20,7 +20,8 @@ impl Work {
     }
 
     fn oversized_request(&mut self) -> Request {
-        let length = match self.draws.below(4) {
+        // Few are oversized, because each takes a long time when an injected bug lets it allocate.
+        let length = match self.draws.below(80) {
             0 => BETWEEN_LIMITS_BYTES,
             1 => BEYOND_LIMITS_BYTES,
             _ => self.draws.below(FITTING_BYTES_MAX),
