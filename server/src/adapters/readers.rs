@@ -76,8 +76,9 @@ impl Readers {
                 } else {
                     one_ended(&mut known.reading, now, self.grace);
                 }
-            } else if told.file_name().is_some() {
+            } else if told.file_name().is_some() && !what.contains(ReadFlags::OPEN) {
                 // A file is being read, and whoever does it may have closed the directory. It may be this process: files stay longer then.
+                // Opening a file does not count: a busy node creates files all the time, and would never delete any.
                 let ends = now + self.grace;
                 let closed = known.reading.iter_mut().filter_map(|reading| reading.until.as_mut());
                 closed.for_each(|until| *until = (*until).max(ends));
@@ -105,6 +106,23 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    /// Files that the node creates do not postpone the deletion of old ones. Files that a backup reads do.
+    #[test]
+    fn only_reading_a_file_extends_the_grace_period() {
+        let directory = tempfile::tempdir().unwrap();
+        let readers = Readers::of(directory.path(), GRACE).unwrap();
+        let deadline = || {
+            readers.read_for();
+            readers.known.lock().unwrap().reading[0].until
+        };
+        let first = deadline();
+        fs::write(directory.path().join("segment"), b"content").unwrap();
+        drop(tempfile::tempfile_in(&directory).unwrap());
+        assert_eq!(deadline(), first);
+        fs::read(directory.path().join("segment")).unwrap();
+        assert!(deadline() > first);
+    }
 
     /// Who has the directory open is seen, and that it was closed; who reads a file of it is not meant.
     #[test]
