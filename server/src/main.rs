@@ -1,12 +1,14 @@
 //! The binary: parses the command line, builds the adapters, runs.
 
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
 
 use steadfast_server::adapters::{
-    ApplyTracker, ClientNet, Credentials, FileDisk, PeerNet, PidFile, SystemClock, SystemProcess,
-    draw_entropy, fit_open_files, learn_memory_limit, set_up_allocator, stop_signal,
+    ApplyTracker, ClientNet, Credentials, FileDisk, PeerNet, PidFile, SpillingAllocator,
+    SystemClock, SystemProcess, draw_entropy, fit_open_files, learn_memory_limit, set_up_allocator,
+    stop_signal,
 };
 use steadfast_server::cli::{Command, CommandLine, server_options, server_version};
 use steadfast_server::config::{Config, LogFormat, Started};
@@ -21,6 +23,9 @@ const _: () = assert!(
     "the program is never built with planted bugs: leave the feature `canaries` to steadfast-sim"
 );
 
+#[global_allocator]
+static ALLOCATOR: SpillingAllocator = SpillingAllocator::new();
+
 fn main() -> ExitCode {
     match CommandLine::of(std::env::args_os()).command {
         Command::Cli(args) => client_tool::run(&args.words),
@@ -31,11 +36,29 @@ fn main() -> ExitCode {
         Command::Backup(args) => client_tool::backup(&args),
         Command::Restore(args) => migration::restore(&args),
         Command::Export(args) => migration::export(&args),
-        Command::Recover(args) => recover_tool::run(&args),
+        Command::Recover(args) => {
+            let mut config = Config::default();
+            learn_memory_limit(&mut config);
+            // The output directory may not exist yet, and the input must not change.
+            let beside_output = args.output.parent().unwrap_or(&args.output);
+            let dir = if args.output.is_dir() { &args.output } else { beside_output };
+            limit_allocator(&config, dir);
+            recover_tool::run(&args)
+        }
         Command::Container(args) => container::run(&args.words),
         Command::Server(args) => serve(&args.words),
         Command::Completions { shell } => print(&CommandLine::completions(shell)),
         Command::Man { command } => print(&CommandLine::manual(command)),
+    }
+}
+
+fn limit_allocator(config: &Config, dir: &Path) {
+    if let Err(error) = ALLOCATOR.set_limit(config.memory_bytes(), dir) {
+        tracing::warn!(
+            "cannot set up a temporary file in {} for memory that does not fit: {error}. The node runs without it, and may exceed its \
+             memory limit when its heap is fragmented",
+            dir.display()
+        );
     }
 }
 
@@ -78,6 +101,7 @@ fn start(mut config: Config) -> Result<(), String> {
     learn_memory_limit(&mut config);
     let credentials = Credentials::new(&config.tls)?;
     let disk = FileDisk::open(&config.dir)?;
+    limit_allocator(&config, config.dir.as_ref());
     let predecessor = migration::predecessor(&config, &disk)?;
     let questions = metrics::open(&config)?;
     let _pid_file = PidFile::write(&config.pidfile);

@@ -12,8 +12,13 @@ use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
 use steadfast_core::settings::Settings;
 use steadfast_core::stamp::{Stamp, UnixMillis};
 use steadfast_replication::storage::{LogConfig, LogEntry, NodeMeta, example};
+use steadfast_server::adapters::SpillingAllocator;
 use steadfast_server::resp::{Decoded, Decoder, Limits, Protocol, encode, encode_command};
 use steadfast_server::surroundings::LuaSurroundings;
+
+/// The allocator of the server. Its limit is never reached.
+#[global_allocator]
+static ALLOCATOR: SpillingAllocator = SpillingAllocator::new();
 
 /// Keys that there are, and those that are written to.
 const KEYS: usize = 10_000;
@@ -108,6 +113,7 @@ fn encode_entries(times: usize, value: &str) {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
+    ALLOCATOR.set_limit(2 << 30, &std::env::temp_dir())?;
     let mut arguments = std::env::args().skip(1);
     let name = arguments.next().ok_or("usage: hot_paths NAME TIMES")?;
     let times: usize = arguments.next().ok_or("how often?")?.parse()?;

@@ -15,6 +15,7 @@ mod pid_file;
 mod process;
 #[cfg(target_os = "linux")]
 mod readers;
+mod spill;
 mod tls;
 mod unix_socket;
 mod watchdog;
@@ -30,5 +31,6 @@ pub use limits::{fit_open_files, learn_memory_limit};
 pub(crate) use net::TokioNet;
 pub use pid_file::PidFile;
 pub use process::SystemProcess;
+pub use spill::SpillingAllocator;
 pub use tls::PeerNet;
 pub use watchdog::stop_signal;

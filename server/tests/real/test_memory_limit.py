@@ -170,6 +170,34 @@ def test_full_node_evicts_keys_for_a_large_value(full_node):
     assert client.set("large", value) and client.get("large") == value
 
 
+def test_large_values_do_not_need_the_gaps_between_small_ones(full_node):
+    """Deleting every second value frees half of the memory, but not one page."""
+    client = connect(full_node)
+    for first in range(0, 170_000, 2000):
+        client.delete(*(f"cache:{number}" for number in range(first, first + 2000, 2)))
+    assert client.set("large", "x") and client.setrange("large", 90 << 20, "y") == (90 << 20) + 1
+    restart(full_node)
+    assert connect(full_node).bitcount("large") == 9
+
+
+def test_transaction_of_medium_values_does_not_need_the_gaps_either(full_node):
+    pipeline = connect(full_node).pipeline(transaction=True)
+    for number in range(1700):
+        pipeline.setrange(f"medium:{number}", 50_000, "x")
+    assert pipeline.execute() == [50_001] * 1700
+    restart(full_node)
+    assert connect(full_node).strlen("medium:0") == 50_001
+
+
+@pytest.mark.parametrize("size", [3000, 50_000, 200_000])
+def test_full_node_survives_a_shift_to_larger_values(full_node, size):
+    restart(full_node)  # a snapshot is loaded in hash order, so keys of the same age are scattered in memory
+    client = connect(full_node)
+    for first in range(0, 200_000_000 // size, 20):
+        client.mset({f"page:{number}": b"p" * size for number in range(first, first + 20)})
+        client.mget(f"cache:{number % 170_000}" for number in range(8 * first, 8 * first + 160, 8))  # keeps some old values
+
+
 def test_full_node_survives_a_script_that_deletes_by_pattern(full_node):
     script = "for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call('DEL', key) end"
     connect(full_node).eval(script, 0, "cache:*")
@@ -265,7 +293,6 @@ def test_full_cluster_survives_oversized_requests_and_kills(start_limited_nodes,
         except redis.RedisError as error:  # a refused transaction, or a node that was killed
             replies = [error]
         outcomes.update(type(reply).__name__ if isinstance(reply, Exception) else "applied" for reply in replies)
-        print(f"{time.monotonic():.1f}", in_transaction, [str(word)[:24] for command in commands for word in command[:3]], str(replies[-1])[:60])
         time.sleep(0.3)  # lets the writers fill the cache again
 
     with Workers(writers) as load:

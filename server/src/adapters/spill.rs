@@ -1,0 +1,356 @@
+//! The global allocator of the server: the system's, and a heap in a file for the time when memory is nearly full.
+//!
+//! The memory budgets count the bytes that are in use. The kernel counts pages, and a page stays resident while it holds one live value.
+//! After half of a cache of small values is evicted, the budgets admit larger values that fit into none of the gaps. In ordinary memory
+//! they would get the node killed, and again when the log is replayed. The kernel can write the pages of a file to disk instead.
+//!
+//! See `docs/decisions/2026-12-26-requests-have-a-memory-budget.md`.
+#![allow(unsafe_code)] // an allocator
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::{io, ptr};
+
+use dlmalloc::Dlmalloc;
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::mm::{MapFlags, ProtFlags, mmap};
+use rustix::param::page_size;
+
+use super::allocator::release_memory;
+
+/// The least that a thread allocates between two measurements of resident memory.
+const MEASURED_EVERY_BYTES: usize = 128 << 10;
+/// Bytes that are allocated in the file between two attempts to return free pages to the system, which take milliseconds each.
+const RELEASED_EVERY_BYTES: usize = 16 << 20;
+/// The file grows and shrinks in steps of this size.
+const FILE_STEP_BYTES: usize = 1 << 20;
+
+thread_local! {
+    /// Bytes that this thread may allocate in ordinary memory before it measures again.
+    static MEMORY_CREDIT: Cell<usize> = const { Cell::new(0) };
+    /// Bytes that this thread allocates in the file before it measures again.
+    static FILE_CREDIT: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Passes allocations on to the system allocator. After [`Self::set_limit`], allocations that would bring the process close to the limit
+/// are placed in an unnamed file. If the file cannot grow, they come from the system allocator all the same.
+#[derive(Default)]
+pub struct SpillingAllocator {
+    spill: OnceLock<Spill>,
+    /// The address range of the file's mapping. The length is 0 until there is one.
+    start: AtomicUsize,
+    length: AtomicUsize,
+}
+
+/// The file's heap and the rule for using it. Nothing in it allocates, since it runs inside the allocator.
+struct Spill {
+    heap: Mutex<Dlmalloc<MappedFile>>,
+    /// The most anonymous memory that the process should have resident.
+    resident_max: usize,
+    statm: File,
+    /// Bytes that did not fit into memory since free pages were last returned.
+    since_release: AtomicUsize,
+}
+
+impl SpillingAllocator {
+    /// Returns an allocator without a limit.
+    pub const fn new() -> Self {
+        Self { spill: OnceLock::new(), start: AtomicUsize::new(0), length: AtomicUsize::new(0) }
+    }
+
+    /// Sets the memory limit of the process in bytes, and creates the file in `dir`. Call it before other threads start. A limit of 0 and
+    /// every later call are ignored.
+    ///
+    /// # Errors
+    /// The file cannot be created or mapped, or the system has no `/proc`. The allocator then stays without a limit.
+    pub fn set_limit(&self, bytes: u64, dir: &Path) -> io::Result<()> {
+        let bytes = usize::try_from(bytes).map_err(io::Error::other)?;
+        if bytes == 0 || self.spill.get().is_some() {
+            return Ok(());
+        }
+        let statm = File::open("/proc/self/statm")?;
+        let file = MappedFile::create(dir, bytes.saturating_mul(2).max(64 * FILE_STEP_BYTES))?;
+        self.start.store(file.start, Relaxed);
+        self.length.store(file.capacity, Relaxed);
+        let mut heap = Dlmalloc::new_with_allocator(file);
+        heap.set_granularity(FILE_STEP_BYTES);
+        // The remainder is for the executable, the page cache and the kernel's buffers.
+        let resident_max = bytes - bytes / 6;
+        let since_release = AtomicUsize::new(0);
+        self.spill.get_or_init(|| Spill {
+            heap: Mutex::new(heap),
+            resident_max,
+            statm,
+            since_release,
+        });
+        MEMORY_CREDIT.set(0);
+        Ok(())
+    }
+
+    /// Returns the file's heap if `bytes` more do not fit into memory.
+    #[inline]
+    fn spill_for(&self, bytes: usize) -> Option<&Spill> {
+        if take(&MEMORY_CREDIT, bytes) {
+            None
+        } else {
+            self.spill.get().filter(|spill| spill.is_needed(bytes))
+        }
+    }
+
+    /// Returns the file's heap if it holds `block`.
+    #[inline]
+    fn spill_of(&self, block: *mut u8) -> Option<&Spill> {
+        let is_inside =
+            block.addr().wrapping_sub(self.start.load(Relaxed)) < self.length.load(Relaxed);
+        if is_inside { self.spill.get() } else { None }
+    }
+
+    /// Copies `block` into `new`, unless that is null, and frees it.
+    ///
+    /// # Safety
+    /// As for [`GlobalAlloc::realloc`]. `new` is null or another block of `size` bytes.
+    #[cold]
+    unsafe fn relocate(
+        &self,
+        block: *mut u8,
+        layout: Layout,
+        new: *mut u8,
+        size: usize,
+    ) -> *mut u8 {
+        if !new.is_null() {
+            unsafe {
+                ptr::copy_nonoverlapping(block, new, layout.size().min(size));
+                self.dealloc(block, layout);
+            }
+        }
+        new
+    }
+}
+
+#[inline]
+fn take(credit: &'static std::thread::LocalKey<Cell<usize>>, bytes: usize) -> bool {
+    credit.get().checked_sub(bytes).map(|left| credit.set(left)).is_some()
+}
+
+impl Spill {
+    #[cold]
+    fn is_needed(&self, bytes: usize) -> bool {
+        let is_decided = take(&FILE_CREDIT, bytes);
+        if !is_decided && self.fits(bytes) {
+            return false;
+        }
+        if self.since_release.fetch_add(bytes, Relaxed).saturating_add(bytes) < RELEASED_EVERY_BYTES
+        {
+            return true;
+        }
+        self.since_release.store(0, Relaxed);
+        release_memory();
+        !self.fits(bytes)
+    }
+
+    /// Measures whether `bytes` more fit into memory, and sets this thread's credits.
+    fn fits(&self, bytes: usize) -> bool {
+        let left = self.resident_max.saturating_sub(self.anonymous_bytes());
+        let after = left.checked_sub(bytes);
+        // Other threads take their share of what is left.
+        MEMORY_CREDIT.set(after.map_or(0, |after| (after / 8).max(MEASURED_EVERY_BYTES)));
+        FILE_CREDIT.set(if left == 0 { MEASURED_EVERY_BYTES } else { 0 });
+        after.is_some()
+    }
+
+    /// Resident bytes of this process that no file backs; 0 if they cannot be read.
+    fn anonymous_bytes(&self) -> usize {
+        let mut buffer = [0; 128];
+        let length = self.statm.read_at(&mut buffer, 0).unwrap_or(0);
+        let text = str::from_utf8(&buffer[..length]).unwrap_or_default();
+        let pages = |field| text.split(' ').nth(field).and_then(|word| word.parse::<usize>().ok());
+        let (resident, file_backed) = (pages(1).unwrap_or(0), pages(2).unwrap_or(0));
+        resident.saturating_sub(file_backed) * page_size()
+    }
+
+    fn heap(&self) -> MutexGuard<'_, Dlmalloc<MappedFile>> {
+        self.heap.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[cold]
+    fn alloc(&self, layout: Layout) -> Option<*mut u8> {
+        // SAFETY: size and alignment come from a layout.
+        let block = unsafe { self.heap().malloc(layout.size(), layout.align()) };
+        Some(block).filter(|block| !block.is_null())
+    }
+
+    /// # Safety
+    /// `block` was allocated in this heap with `layout`, and is not used again.
+    #[cold]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe { self.heap().free(block, layout.size(), layout.align()) };
+    }
+}
+
+// SAFETY: every block comes from the system allocator or from the file's heap, and its address tells which. A block goes back to the heap
+// that it came from, with the caller's layout.
+unsafe impl GlobalAlloc for SpillingAllocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let spilled = self.spill_for(layout.size()).and_then(|spill| spill.alloc(layout));
+        spilled.unwrap_or_else(|| unsafe { System.alloc(layout) })
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // Unlike calloc, this makes the pages resident before the next measurement.
+        let block = unsafe { std::hint::black_box(self.alloc(layout)) };
+        if !block.is_null() {
+            unsafe { block.write_bytes(0, layout.size()) };
+        }
+        block
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        let wanted = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
+        if let Some(spill) = self.spill_of(block) {
+            let new = unsafe { spill.heap().realloc(block, layout.size(), layout.align(), size) };
+            if new.is_null() {
+                return unsafe { self.relocate(block, layout, System.alloc(wanted), size) };
+            }
+            return new;
+        }
+        // The system allocator may have to copy the block, so all of it counts.
+        let spill = if size > layout.size() { self.spill_for(size) } else { None };
+        match spill.and_then(|spill| spill.alloc(wanted)) {
+            Some(new) => unsafe { self.relocate(block, layout, new, size) },
+            None => unsafe { System.realloc(block, layout, size) },
+        }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        match self.spill_of(block) {
+            Some(spill) => unsafe { spill.dealloc(block, layout) },
+            None => unsafe { System.dealloc(block, layout) },
+        }
+    }
+}
+
+/// An unnamed file that is mapped for the life of the process. It grows and shrinks at its end, like the heap of `sbrk`.
+struct MappedFile {
+    file: File,
+    /// Address and length of the mapping. Only the first `used` bytes exist in the file.
+    start: usize,
+    capacity: usize,
+    used: Cell<usize>,
+}
+
+impl MappedFile {
+    fn create(dir: &Path, capacity: usize) -> io::Result<Self> {
+        let file = tempfile::tempfile_in(dir)?;
+        let protection = ProtFlags::READ | ProtFlags::WRITE;
+        // SAFETY: the kernel chooses an unused address, and the file has no name that another process could open.
+        let start =
+            unsafe { mmap(ptr::null_mut(), capacity, protection, MapFlags::SHARED, &file, 0) }?;
+        Ok(Self { file, start: start.expose_provenance(), capacity, used: Cell::new(0) })
+    }
+}
+
+// SAFETY: `alloc` returns ranges of the mapping that exist in the file and do not overlap. Only the end of the last one is ever released.
+unsafe impl dlmalloc::Allocator for MappedFile {
+    fn alloc(&self, size: usize) -> (*mut u8, usize, u32) {
+        let used = self.used.get();
+        // Without reserved disk space, a full disk would end the process at a later write to the memory.
+        let reserve = || fallocate(&self.file, FallocateFlags::empty(), used as u64, size as u64);
+        if size > self.capacity - used {
+            return (ptr::null_mut(), 0, 0);
+        }
+        if rustix::io::retry_on_intr(reserve).is_err() {
+            // The log needs the space that a failed call may have taken.
+            let _ = self.file.set_len(used as u64);
+            return (ptr::null_mut(), 0, 0);
+        }
+        self.used.set(used + size);
+        (ptr::with_exposed_provenance_mut(self.start + used), size, 0)
+    }
+
+    fn remap(&self, _block: *mut u8, _old: usize, _new: usize, _can_move: bool) -> *mut u8 {
+        ptr::null_mut()
+    }
+
+    fn free_part(&self, block: *mut u8, old: usize, new: usize) -> bool {
+        let offset = block.addr() - self.start;
+        let is_freed =
+            offset + old == self.used.get() && self.file.set_len((offset + new) as u64).is_ok();
+        if is_freed {
+            self.used.set(offset + new);
+        }
+        is_freed
+    }
+
+    fn free(&self, block: *mut u8, size: usize) -> bool {
+        self.free_part(block, size, 0)
+    }
+
+    fn can_release_part(&self, _flags: u32) -> bool {
+        true
+    }
+
+    fn allocates_zeros(&self) -> bool {
+        true
+    }
+
+    fn page_size(&self) -> usize {
+        page_size()
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    fn layout(bytes: usize) -> Layout {
+        Layout::from_size_align(bytes, 8).unwrap()
+    }
+
+    /// A block keeps its contents when it moves to the file, grows there, and moves back because the file is full.
+    #[test]
+    fn blocks_move_to_the_file_when_memory_is_full() {
+        let (allocator, dir) = (SpillingAllocator::new(), tempfile::tempdir().unwrap());
+        let file_bytes =
+            || allocator.spill.get().unwrap().heap().allocator().file.metadata().unwrap().len();
+        // SAFETY: the block is used within its current size, and freed once.
+        unsafe {
+            let (mut block, mut size) = (allocator.alloc(layout(1000)), 1000);
+            block.write_bytes(7, size);
+            allocator.set_limit(1, dir.path()).unwrap();
+            assert_eq!(dir.path().read_dir().unwrap().count(), 0, "the file has no name");
+            for (next, is_in_file) in [(2000, true), (8 << 20, true), (100 << 20, false)] {
+                (block, size) = (allocator.realloc(block, layout(size), next), next);
+                assert_eq!(std::slice::from_raw_parts(block, 1000), [7; 1000]);
+                block.add(size - 1).write(7);
+                assert_eq!(allocator.spill_of(block).is_some(), is_in_file, "{size} bytes");
+            }
+            allocator.dealloc(block, layout(size));
+            assert!(file_bytes() < 4 << 20, "the file has shrunk again");
+            let zeroed = allocator.alloc_zeroed(layout(2000));
+            assert_eq!(std::slice::from_raw_parts(zeroed, 2000), [0; 2000]);
+            allocator.dealloc(zeroed, layout(2000));
+        }
+    }
+
+    #[test]
+    fn blocks_stay_in_memory_if_they_fit() {
+        let (allocator, dir) = (SpillingAllocator::new(), tempfile::tempdir().unwrap());
+        assert!(allocator.set_limit(1, &dir.path().join("missing")).is_err());
+        allocator.set_limit(1 << 40, dir.path()).unwrap();
+        // SAFETY: the block is freed once.
+        unsafe {
+            let block = allocator.alloc(layout(4 << 20));
+            assert!(allocator.spill_of(block).is_none());
+            allocator.dealloc(block, layout(4 << 20));
+        }
+    }
+}
