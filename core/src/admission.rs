@@ -222,6 +222,7 @@ impl StateMachine {
             },
         };
         let wanted = shortfall.max(EVICTED_BYTES_MIN).max(*evicted);
+        let body = body.filter(|_| self.can_evict_in_time(*evicted + shortfall));
         let freed =
             body.map_or(0, |body| self.evict_for_request(shortfall, wanted, Some(body), sink));
         *evicted += freed;

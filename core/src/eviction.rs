@@ -14,7 +14,7 @@ use crate::commands::{Flags, resolve};
 use crate::entry::{Body, Call};
 use crate::error::ReplyError;
 use crate::events::Class;
-use crate::keyspace::{Keyspace, Place};
+use crate::keyspace::{Database, Keyspace, Place};
 use crate::machine::{Sink, StateMachine};
 use crate::mark::{self, Mark};
 use crate::number::parse_int;
@@ -37,6 +37,10 @@ const SLACK_BYTES: RangeInclusive<u64> = 8 << 20..=64 << 20;
 const COMPARED_FOR_REQUEST: usize = 5;
 /// Eviction for a large request stops after this many samples in a row without a key that may be evicted.
 const MISSES_MAX: usize = 256;
+/// Keys that are evicted for a small request at once, which takes about a second.
+const EVICTED_KEYS_MAX: u64 = 250_000;
+/// One more key may be evicted for so many bytes that are charged for the parts of large requests.
+const REQUEST_BYTES_PER_EVICTED_KEY: u64 = 512;
 /// Values above this size are evicted last for a large request.
 const LARGE_VALUE_BYTES: u64 = 1 << 20;
 /// Arguments of a request that are examined before it is charged. Keys among them are not evicted for it.
@@ -424,6 +428,16 @@ impl StateMachine {
         Reply::Ok
     }
 
+    fn evicted_keys_max(&self) -> u64 {
+        EVICTED_KEYS_MAX + self.keyspace.room.partial_bytes / REQUEST_BYTES_PER_EVICTED_KEY
+    }
+
+    /// Whether evicting `bytes` for one request is quick enough, judging by the average size of a key.
+    pub(crate) fn can_evict_in_time(&self, bytes: u64) -> bool {
+        let keys: usize = self.keyspace.databases.iter().map(Database::key_count).sum();
+        bytes <= self.evicted_keys_max().saturating_mul(self.used_bytes() / (keys as u64).max(1))
+    }
+
     /// Evicts about `wanted` bytes for a request that lacks at least `shortfall`, and returns the bytes that were freed. Evicts
     /// nothing if that would not help.
     pub(crate) fn evict_for_request(
@@ -434,18 +448,22 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) -> u64 {
         let (before, evictable) = (self.keyspace.used_bytes(), self.evictable_bytes());
+        let mut keys_left = self.evicted_keys_max();
         if shortfall > evictable {
             return 0;
         }
         let calls = body.into_iter().flat_map(calls_of);
         let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
         let (mut rng, mut misses) = (Rng::seeded(self.stamp.seed ^ self.keyspace.revision), 0);
-        while before - self.keyspace.used_bytes() < wanted.min(evictable) && misses < MISSES_MAX {
+        while before - self.keyspace.used_bytes() < wanted.min(evictable)
+            && misses < MISSES_MAX
+            && keys_left > 0
+        {
             let Some(place) = self.keyspace.sample_for_request(&mut rng, &spared) else {
                 misses += 1;
                 continue;
             };
-            misses = 0;
+            (misses, keys_left) = (0, keys_left - 1);
             let key = self.keyspace.item(place).key.to_vec();
             self.keyspace.remove(place);
             self.keyspace.notify(place.db, Class::Evicted, "evicted", &key);

@@ -30,6 +30,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 4;
 const HELD_OVERHEAD_BYTES: usize = 48;
 /// Estimated bytes for a collection that consists of trees: their roots and counters.
 const TREES_OVERHEAD_BYTES: usize = 384;
+/// The root of each further tree of a value, such as the deadlines of a hash's fields.
+const INDEX_OVERHEAD_BYTES: usize = 80;
 /// Estimated bytes for a key's entry in the index of deadlines.
 const DEADLINE_OVERHEAD_BYTES: u64 = 32;
 
@@ -319,7 +321,7 @@ impl Value {
                 let beside = if matches!(self, Self::Hash(_)) { 2 } else { 1 }; // deadlines stand in order of time as well
                 TREES_OVERHEAD_BYTES
                     + indexed * size(tree)
-                    + ends.map_or(0, |ends| beside * size(ends))
+                    + ends.map_or(0, |ends| beside * (INDEX_OVERHEAD_BYTES + size(ends)))
             }
         }
     }

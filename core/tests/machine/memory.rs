@@ -231,6 +231,17 @@ fn a_large_request_evicts_keys() {
     assert_eq!(world.read("GET lock"), "token");
 }
 
+/// The time of a short request must not grow with the number of keys in the cache.
+#[test]
+fn a_small_request_does_not_evict_very_many_keys() {
+    let mut world = with_room(36);
+    world.say("CONFIG SET maxmemory-policy allkeys-lru");
+    let keys = fill(&mut world, 1).len();
+    assert_refused(&world.say(&format!("SETRANGE large {} x", 27 * MIB)));
+    assert_eq!(world.machine.key_count(0), keys);
+    assert_eq!(world.say(&format!("SETRANGE large {} x", 9 * MIB)), format!(":{}", 9 * MIB + 1));
+}
+
 /// The parts of a request are discarded as soon as they exceed the budget, also across a snapshot.
 #[test]
 fn a_request_in_parts_is_charged_as_it_arrives() {
