@@ -177,6 +177,7 @@ impl<'a> View<'a> {
         self.placed_value(key).map(|(_, value)| value)
     }
 
+    #[inline]
     fn placed_value(&self, key: &[u8]) -> Option<(Place, ValueRef<'a>)> {
         let (place, item) = self.find(key)?;
         if self.keyspace.accesses.is_on() {
@@ -651,6 +652,7 @@ impl<'a> Txn<'a> {
     }
 
     /// Runs one command that may wait if it finds nothing.
+    #[inline]
     pub(crate) fn run_blocking(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<Blocking> {
         self.keyspace.tell_reads(spec, argv);
         match spec.handler {
@@ -680,6 +682,8 @@ impl<'a> Txn<'a> {
     }
 
     /// Runs one command with this access.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // every write runs it, and its arguments and result are large
     fn run(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<Reply<'static>> {
         let handler = spec.reader(argv).map_or(spec.handler, Handler::Read);
         if self.settings().events().is_on() {

@@ -111,6 +111,7 @@ impl StateMachine {
     }
 
     /// Serves those whose keys the last request has made ready.
+    #[inline]
     pub(crate) fn serve_waiters(
         &mut self,
         rng: &mut Rng,
@@ -122,6 +123,7 @@ impl StateMachine {
         }
     }
 
+    #[inline(never)]
     fn serve_ready_keys(
         &mut self,
         first: (usize, Box<[u8]>),

@@ -120,6 +120,11 @@ impl Budget {
         true
     }
 
+    /// Returns whether `bytes` would fit, without reserving them.
+    pub(crate) const fn has_room(&self, bytes: usize) -> bool {
+        (self.held.get() + self.reserved.get()).saturating_add(bytes as u64) <= self.limit.get()
+    }
+
     /// Reserves `bytes` until the command ends.
     #[inline]
     pub(crate) fn reserve(&self, bytes: usize) -> Result<()> {

@@ -131,10 +131,15 @@ impl Keyspace {
 
     /// A value is about to be put at a key. It is new if there is none, or if that is deleted first (`anew`). One that is due and was not
     /// deleted yet has ended before.
+    #[inline]
     pub(crate) fn notify_new(&mut self, db: usize, key: &[u8], now: u64, anew: bool) {
-        if !self.settings().events().is_on() {
-            return;
+        if self.settings().events().is_on() {
+            self.publish_new(db, key, now, anew);
         }
+    }
+
+    #[inline(never)]
+    fn publish_new(&mut self, db: usize, key: &[u8], now: u64, anew: bool) {
         let old = self.find(db, key).map(|place| self.item(place).record);
         let is_live = old.is_some_and(|old| old.is_live(now));
         if old.is_some_and(|old| old.expires_at <= now) {

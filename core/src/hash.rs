@@ -1,8 +1,6 @@
 //! Where a key lives: its cluster hash slot, and its place in that slot's table. The table's hash is keyed with
 //! replicated state, so that no client can aim at one bucket. Nothing that a client sees depends on it.
 
-use core::hash::Hasher;
-
 use siphasher::sip::SipHasher13;
 
 /// Slots per database, as in Redis Cluster.
@@ -72,9 +70,7 @@ pub fn slot_of(key: &[u8]) -> u16 {
 
 /// The keyed hash of a key within its slot.
 pub(crate) fn hash_of(hash_key: [u64; 2], key: &[u8]) -> u64 {
-    let mut hasher = SipHasher13::new_with_keys(hash_key[0], hash_key[1]);
-    hasher.write(key);
-    hasher.finish()
+    SipHasher13::new_with_keys(hash_key[0], hash_key[1]).hash(key)
 }
 
 #[cfg(test)]

@@ -162,6 +162,7 @@ impl Heap {
     }
 
     /// A segment to be emptied, if that is worth it. What lives in it is to be put elsewhere; then it is to be handed back.
+    #[inline]
     pub(crate) fn begin_to_empty(&mut self) -> Option<Emptied> {
         if self.dead < SEGMENT_BYTES || self.dead * 4 < self.used {
             return None;

@@ -195,6 +195,7 @@ impl Database {
     }
 
     /// A slot is about to change, and so is the item at `position` if there is one: a snapshot under way may need them.
+    #[inline]
     fn freeze(&mut self, slot: u16, position: Option<usize>) {
         let number = usize::from(slot);
         if let (Some(frozen), Some(slot)) = (&mut self.frozen, self.slots.get(number)) {
@@ -473,7 +474,8 @@ impl Keyspace {
     }
 
     /// Raises the revision and tells who wants to know; answers where the key is, or else its slot.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
     fn begin_to_put(&mut self, db: usize, key: &[u8]) -> Result<Place, u16> {
         self.touch();
         self.tell_change(key);
@@ -507,6 +509,8 @@ impl Keyspace {
     }
 
     /// An item has got other contents than these.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
     fn keep_old(&mut self, place: Place, old: Record, kept: Kept) {
         let key = || self.databases[place.db].slots.at(place.slot).item(place.position).key;
         if self.is_passing(place.db, old.granted, key) {

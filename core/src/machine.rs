@@ -415,6 +415,7 @@ impl StateMachine {
         }
     }
 
+    #[inline(never)]
     fn deliver_all(&mut self, sink: &mut dyn Sink) {
         self.tell_of_users(sink);
         let is_some = self.applied.is_multiple_of(5); // of a planted bug
@@ -470,6 +471,7 @@ impl StateMachine {
     }
 
     /// The same for a caller that has resolved the command: `argv` fits the handler's arity.
+    #[inline]
     pub fn read_by<'a>(
         &'a self,
         handler: ReadHandler,

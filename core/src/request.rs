@@ -185,6 +185,8 @@ impl StateMachine {
     }
 
     /// Runs one command of a request. `read_bytes` counts the replies of the request's reads.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // every write runs it, and its arguments and result are large
     fn call<'e>(
         &mut self,
         call: &Call<'e>,
@@ -266,6 +268,8 @@ impl StateMachine {
     }
 
     /// Runs a command and returns its result. Its changes stay in the undo list until the request ends.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // every write runs it, and its arguments and result are large
     pub(crate) fn execute(
         &mut self,
         run: Run<'_>,

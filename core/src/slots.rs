@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use crate::collections::Grave;
 use crate::hash::{SLOTS, hash_of, slot_of};
+use crate::heap::Emptied;
 use crate::slot::{GROUP_SLOTS, Group, SlotMut, SlotRef, size_and_key};
 
 /// To free a group without keys costs as much as so many.
@@ -71,10 +72,17 @@ impl Slots {
 
     /// The neighbours of a slot have changed: closes a gap in their memory, if there is much of that. Costs some ten microseconds at the
     /// most, and no more than a part of what left the gaps.
+    #[inline]
     pub(crate) fn close_up(&mut self, number: u16, hash_key: [u64; 2]) {
         let group = self.groups.get_mut(usize::from(number) / GROUP_SLOTS).and_then(Option::as_mut);
         let Some(group) = group else { return };
-        let Some(emptied) = group.heap.begin_to_empty() else { return };
+        if let Some(emptied) = group.heap.begin_to_empty() {
+            Self::move_live_items(group, emptied, hash_key);
+        }
+    }
+
+    #[inline(never)]
+    fn move_live_items(group: &mut Group, emptied: Emptied, hash_key: [u64; 2]) {
         // Dead items are read as well, to find what stands behind them: if one of them has decayed, live ones might be missed.
         let lives = |(offset, _, key): &(usize, usize, &[u8])| {
             let slot = group.at(slot_of(key));

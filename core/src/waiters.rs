@@ -244,8 +244,14 @@ impl Waiters {
     }
 
     /// Whether anybody waits for this key.
+    #[inline]
     pub(crate) fn await_key(&self, db: usize, key: &[u8]) -> bool {
-        !self.all.is_empty() && self.by_key.contains_key(&(db, key.into()))
+        !self.all.is_empty() && self.has_key(db, key)
+    }
+
+    #[inline(never)]
+    fn has_key(&self, db: usize, key: &[u8]) -> bool {
+        self.by_key.contains_key(&(db, key.into()))
     }
 
     /// Who waits for a key, in order of arrival, from this number on.

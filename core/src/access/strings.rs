@@ -11,6 +11,8 @@ const KEY_BYTES: usize = 192;
 
 impl Txn<'_> {
     /// Creates or overwrites. An overwrite of another type is fine here.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
     pub fn set_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
         if !self.keyspace.budget.admits(KEY_BYTES + key.len() + value.len()) {
             return;

@@ -99,9 +99,9 @@ const ALWAYS: [&str; 3] = ["PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE"];
 impl Keyspace {
     /// Whether a request has to be looked at: those of an unrestricted `default` do not, nor those of the node itself.
     pub(crate) fn is_guarded(&self, by: Option<By<'_>>) -> bool {
-        match by.map_or(DEFAULT, |by| by.user) {
-            DEFAULT => !self.acl.users.is_default_free(),
-            user => user != By::NODE_ITSELF.user,
+        match by.map(|by| by.user) {
+            None | Some(DEFAULT) => !self.acl.users.is_default_free(),
+            Some(user) => user != By::NODE_ITSELF.user,
         }
     }
 

@@ -233,6 +233,14 @@ impl List {
         self.insert(if end == End::Left { 0 } else { self.len() }, element);
     }
 
+    /// Bytes of all elements and their lengths.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Small(packed) => packed.size(),
+            Self::Large(large) => large.elements.bytes(),
+        }
+    }
+
     /// Takes the element at one end, if there is one.
     pub(crate) fn pop(&mut self, end: End) -> Option<Vec<u8>> {
         let last = self.len().checked_sub(1)?;

@@ -598,9 +598,15 @@ pub(super) const fn popped(end: End) -> &'static str {
 pub(super) fn pop_one(tx: &mut Txn<'_>, key: &[u8], end: End) -> Result<Option<Vec<u8>>> {
     let budget = tx.budget();
     tx.edit(key, popped(end), |list: &mut List| {
-        let rank = if end == End::Left { 0 } else { list.len().saturating_sub(1) };
-        let fits = list.get(rank).is_some_and(|element| budget.admits_copy(element));
+        // Finding the element takes as long as removing it, so its size is checked in advance only if it might not fit.
+        let fits = budget.has_room(list.bytes()) || {
+            let rank = if end == End::Left { 0 } else { list.len().saturating_sub(1) };
+            list.get(rank).is_some_and(|element| budget.admits_briefly(element.len()))
+        };
         let element = if fits { list.pop(end) } else { None };
+        if let Some(element) = &element {
+            budget.admits_copy(element);
+        }
         let takes = element.is_some();
         (element, takes)
     })

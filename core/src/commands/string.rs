@@ -545,7 +545,8 @@ struct SetOptions<'a> {
 }
 
 impl<'a> SetOptions<'a> {
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
     fn parse(mut args: Args<'a>, now: UnixMillis) -> Result<Self> {
         let (mut nx, mut xx, mut get, mut lifetime) = (false, false, false, Lifetime::Unsaid);
         let mut condition = None;
@@ -643,6 +644,8 @@ pub(super) fn set_value(tx: &mut Txn<'_>, key: &[u8], value: &[u8], expiry: Expi
 }
 
 /// The same where it may be a lock: what is new, and has a deadline.
+#[inline(always)]
+#[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
 fn set_as_asked(tx: &mut Txn<'_>, (key, value): (&[u8], &[u8]), expiry: Expiry, is_new: bool) {
     match expiry {
         Expiry::At(until) if is_new => tx.set_lock(key, value, until),
@@ -652,6 +655,7 @@ fn set_as_asked(tx: &mut Txn<'_>, (key, value): (&[u8], &[u8]), expiry: Expiry, 
 }
 
 /// Tells of what happened to a string, and of the expiry that it gets: of one in the past also that it is over.
+#[inline]
 pub(super) fn tell(tx: &mut Txn<'_>, event: &'static str, key: &[u8], expiry: Expiry) {
     tx.notify(Class::String, event, key);
     if let Expiry::At(at) = expiry {

@@ -20,7 +20,8 @@ struct Share {
 
 impl Share {
     /// With the terms of the bytes `from..to` alone, if its value is long.
-    #[inline(never)]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // an item is large, and is cheaper to read in place than to pass
     fn of(scratch: &mut Vec<u8>, item: &ItemRef<'_>, (from, to): (usize, usize)) -> Self {
         let value = item.record.value.flat();
         Self {
@@ -123,6 +124,8 @@ impl Keyspace {
     }
 
     /// An item has changed, and the digest does by so much.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
     pub(super) fn settle(&mut self, place: Place, terms: u128) {
         let database = &mut self.databases[place.db];
         database.add_terms(place.slot, terms);

@@ -99,6 +99,7 @@ impl Keyspace {
     }
 
     /// The slot of a key, and its hash there.
+    #[inline]
     pub(super) fn address(&self, key: &[u8]) -> (u16, u64) {
         let Prefetched { bytes, keys, current } = &mut *self.prefetched.borrow_mut();
         for (passed, known) in keys[*current..].iter().enumerate() {
