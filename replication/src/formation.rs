@@ -271,7 +271,7 @@ impl Forming {
 
     fn waits_to_be_added(&self) -> String {
         format!(
-            "this node is new and waits to be added to a cluster: steadfast cluster add {} host:port, asked of a node of the cluster, with \
+            "this node is new and waits to be added to a cluster: steadfast cluster add {}=host:port, asked of a node of the cluster, with \
              the host and the peer port of this one",
             self.node_id
         )

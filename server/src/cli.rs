@@ -98,7 +98,7 @@ pub enum Command {
     /// Run what a container is told to, as the official image of Redis does: flags or a file for a server, or a program.
     #[command(disable_help_flag = true, disable_version_flag = true)]
     Container(ContainerArgs),
-    /// Read all of a data directory that no node runs on, or of a backup, and say what is whole. Changes nothing.
+    /// Verify the data directory of a stopped node, or an unpacked copy of one. Changes nothing.
     Check {
         /// The directory.
         dir: String,
@@ -135,7 +135,7 @@ pub enum Page {
 /// What `steadfast inspect` prints.
 #[derive(Debug, Subcommand)]
 pub enum Inspected {
-    /// The entries behind the newest snapshot: a line for each thing that one says.
+    /// The entries after the newest snapshot, with one line per request.
     Log {
         /// The directory.
         dir: String,

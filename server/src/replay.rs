@@ -106,9 +106,9 @@ pub(crate) fn replay(
     Err(failure.unwrap_or_else(|| {
         let ranges = ranges.iter().map(|range| format!("{} to {}", range.start(), range.end()));
         format!(
-            "the directory cannot replay from entry {latest_start} or earlier to entry {to}: the entries were compacted or are damaged. \
-             It can replay from entry {}.",
-            ranges.collect::<Vec<_>>().join(", and from ")
+            "entry {latest_start} is outside the part of the log that can be replayed to entry {to}: entries were compacted or are \
+             damaged. The directory can provide the state at entries {}.",
+            ranges.collect::<Vec<_>>().join(" and ")
         )
     }))
 }

@@ -238,7 +238,7 @@ pub enum StoreError {
 
 /// The command that salvages the readable part of a damaged data directory.
 pub fn salvage_command(directory: &str) -> String {
-    format!("steadfast recover --dir {directory} --output NEW_DIR --accept-loss")
+    format!("steadfast recover --dir {directory} --output NEW_DIR")
 }
 
 impl StoreError {

@@ -97,8 +97,8 @@ impl FileDisk {
         match lock.as_ref().map_or(Ok(()), File::try_lock) {
             Ok(()) => Self::of(path, lock, is_written).map_err(|error| unusable(&error)),
             Err(TryLockError::WouldBlock) => Err(format!(
-                "the data directory {directory} is held by another process. Nothing was changed. Stop that one, or choose \
-                 another --dir."
+                "the data directory {directory} is held by another process. Nothing was changed. Stop that process, or \
+                 use another directory."
             )),
             Err(TryLockError::Error(error)) => Err(unusable(&error)),
         }

@@ -121,7 +121,12 @@ fn bring_about(
                         return Err(why.clone());
                     }
                 }
-                _ => asked = Some((leader.id, demand(&mut leader, words)?)),
+                _ => match demand(&mut leader, words) {
+                    Ok(ticket) => asked = Some((leader.id, ticket)),
+                    // A node that has just started leads before it serves.
+                    Err(why) if why.starts_with("LOADING") => why_not = Some(why),
+                    Err(why) => return Err(why),
+                },
             },
             Err(why) => why_not = Some(why),
         }

@@ -130,7 +130,12 @@ impl<'a> Inputs<'a> {
             risks.push(format!("the node of {} had been excluded", source.dir.display()));
         }
         let is_single = source.node().is_some_and(|node| voters.ids().eq([node]));
-        if !has_majority(&self.all, source) && (!is_single || risks.is_empty()) {
+        let lacks_majority = !has_majority(&self.all, source);
+        if lacks_majority && is_single && risks.is_empty() {
+            risks.push(format!(
+                "a damaged directory of this node may have had entries after entry {end}"
+            ));
+        } else if lacks_majority && !is_single {
             let sets: Vec<String> = voters.halves().map(|half| format!("{half:?}")).collect();
             let sets = if sets.is_empty() { "unknown".to_owned() } else { sets.join(" and ") };
             risks.push(format!(

@@ -44,9 +44,14 @@ pub(super) fn print(log: &Salvage<FileDisk>, to: u64, reached: u64) -> Result<u6
         }
     }
     print_unreadable(next, reached);
-    println!(
-        "  {requests} readable client requests in all; `steadfast inspect log DIR --from {}` prints them in full",
-        to + 1
-    );
+    if requests > LISTED_MAX {
+        println!("  ... and {} more", requests - LISTED_MAX);
+    }
+    if requests > 0 {
+        println!(
+            "  {requests} readable client requests in all; `steadfast inspect log DIR --from {}` prints them in full",
+            to + 1
+        );
+    }
     Ok(recoverable)
 }

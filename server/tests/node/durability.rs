@@ -126,7 +126,7 @@ fn lost_last_segment_is_noticed() {
 
         let check = steadfast(&["check", &path]).output().expect("it runs");
         assert!(!check.status.success(), "{signal}: the loss was not noticed");
-        let command = format!("steadfast recover --dir {path} --output NEW_DIR --accept-loss");
+        let command = format!("steadfast recover --dir {path} --output NEW_DIR");
         for text in [String::from_utf8_lossy(&check.stdout).into_owned(), node.refused()] {
             assert!(text.contains(" are missing") && text.contains(&command), "{signal}: {text}");
         }

@@ -72,10 +72,7 @@ async fn refusal(disk: &MemoryDisk) -> String {
     let checked = examine(disk).expect("it can be listed").whole.expect_err("entries were lost");
     assert_eq!(checked.to_string(), error.to_string());
     let text = OpenError::Store(error).to_string();
-    assert!(
-        text.contains("steadfast recover --dir memory --output NEW_DIR --accept-loss"),
-        "{text}"
-    );
+    assert!(text.contains("steadfast recover --dir memory --output NEW_DIR"), "{text}");
     text
 }
 
