@@ -83,6 +83,15 @@ pub trait ScriptHost {
     fn may_call(&self, _argv: &[&[u8]]) -> bool {
         true
     }
+    /// Called about every half millisecond of a script's work, so that the node can serve its sockets. Must not change the state.
+    ///
+    /// # Errors
+    /// A client has killed the script, which must end with this error. Only a script that runs outside the log can be killed.
+    fn poll(&mut self) -> Result<(), ReplyError> {
+        Ok(())
+    }
+    /// `redis.log`: `level` is 0 (debug) to 3 (warning). Must not change the state.
+    fn log(&mut self, _level: u8, _message: &[u8]) {}
     /// Undoes everything the script wrote so far, so that the adapter can run it again from the start
     /// in a fresh interpreter (see `ScriptEngine::run`).
     fn rewind(&mut self);
@@ -152,6 +161,10 @@ pub trait ScriptEngine {
     /// The instructions that the last `run` or `call` used, including the commands that it called, or 0 if they were not counted. For a
     /// script that stayed within its budgets, a result above [`SHORT_SCRIPT_INSTRUCTIONS_MAX`] must be the same on every replica.
     fn last_run_instructions(&self) -> u64 {
+        0
+    }
+    /// Bytes that the engine holds between scripts (`used_memory_lua`). They differ between replicas.
+    fn memory_bytes(&self) -> usize {
         0
     }
     /// Forgets compiled scripts (`SCRIPT FLUSH`).

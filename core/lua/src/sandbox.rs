@@ -253,6 +253,9 @@ impl Sandbox {
         let triggers = HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS);
         lua.set_global_hook(triggers, move |lua, _| {
             counted.use_up(u64::from(HOOK_INSTRUCTIONS))?;
+            if counted.clock() % 100_000 < u64::from(HOOK_INSTRUCTIONS) {
+                HOST.with(|host| host.poll()).map_err(|error| counted.end(error))?;
+            }
             paced.look(lua, &counted).map(|()| VmState::Continue)
         })?;
         let xpcall: Function = lua.registry_value(&self.xpcall)?;
