@@ -39,8 +39,6 @@ use scripting::ScriptRun;
 
 /// Number of databases.
 pub const DATABASES: usize = 16;
-/// Bytes that the values of a script run may take.
-const SCRIPT_MEMORY_BYTES_MAX: usize = 64 << 20;
 /// What a read may answer in the log, where each node copies it.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 /// What it costs to look at a key in terms of entries: it stands elsewhere than its place.
@@ -384,11 +382,7 @@ impl<'a> Txn<'a> {
     /// Messages are kept until the script has ended.
     pub const PUBLISHED_TOO_MUCH: ReplyError =
         ReplyError::fixed("ERR the script publishes too much at once; this message is not sent");
-    /// A reply is copied for a script.
-    const ASKED_TOO_MUCH: ReplyError = ReplyError::fixed(
-        "ERR the script was stopped: a reply did not fit into its budget of memory, and nothing that it wrote was kept; ask for less at once",
-    );
-    /// So it is in a transaction, and where a read goes along with a write behind it.
+    /// A reply is copied in a script, in a transaction, and where a read is logged with a later write.
     const REPLY_TOO_LONG: ReplyError = ReplyError::fixed(
         "ERR the reply would be too long for the log: ask for less at once, or not together with writes",
     );
@@ -707,7 +701,6 @@ impl<'a> Txn<'a> {
         match handler {
             Handler::Read(read) => {
                 let reply = read(&self.view(), Args::new(argv))?;
-                self.check_size(&reply)?;
                 if reply.bytes() > REPLY_BYTES_MAX {
                     return Err(Self::REPLY_TOO_LONG);
                 }
@@ -718,10 +711,7 @@ impl<'a> Txn<'a> {
             | Handler::Unless { write, .. } => self.unheard(|txn| write(txn, Args::new(argv))),
             // In a script or a transaction it can't wait.
             Handler::Block { run, nothing, .. } => Ok(match self.block(run, argv)? {
-                Blocking::Done(reply) => {
-                    self.check_size(&reply)?;
-                    reply
-                }
+                Blocking::Done(reply) => reply,
                 Blocking::Wait(_) => nothing.reply(),
             }),
         }

@@ -141,12 +141,11 @@ impl StateMachine {
             limits.total_max = self.local_limits.total_max;
             limits.stored_max = limits.total_max;
         }
-        let limit = if self.holds_local_memory() {
-            limits.total_max.min(self.local_limit(limits.stored))
-        } else {
-            limits.total_max
-        };
-        self.keyspace.budget.start(limits.stored, limit);
+        self.keyspace.budget.start(limits.stored, limits.total_max);
+        if self.holds_local_memory() {
+            let limit = self.local_limit(limits.stored);
+            self.keyspace.budget.restrict(limit);
+        }
         self.charged_from.set(limits.stored);
         Attempt { limits, start: self.keyspace.start(), deliveries: self.deliveries.len() }
     }

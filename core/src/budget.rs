@@ -27,6 +27,8 @@ const _: () = assert!(size_of::<Reply<'_>>() <= REPLY_BYTES);
 pub(crate) struct Budget {
     /// The most that `held` and `reserved` may add up to.
     limit: Cell<u64>,
+    /// The limit of all replicas. `limit` is lower while this replica holds memory that it would have to release first.
+    shared_limit: Cell<u64>,
     /// Bytes of the state and the undo list when the running command began.
     held: Cell<u64>,
     /// Bytes that the running command has reserved, and the script or transaction around it.
@@ -45,8 +47,8 @@ pub(crate) struct Enclosing(u64);
 impl Default for Budget {
     fn default() -> Self {
         let zero = || Cell::new(0);
-        let limit = Cell::new(u64::MAX);
-        Self { limit, held: zero(), reserved: zero(), needed: zero(), peak: zero() }
+        let (limit, shared_limit) = (Cell::new(u64::MAX), Cell::new(u64::MAX));
+        Self { limit, shared_limit, held: zero(), reserved: zero(), needed: zero(), peak: zero() }
     }
 }
 
@@ -60,16 +62,23 @@ impl Budget {
     #[inline]
     pub(crate) fn start(&self, held: u64, limit: u64) {
         self.limit.set(limit);
+        self.shared_limit.set(limit);
         self.held.set(held);
         self.reserved.set(0);
         self.needed.set(0);
         self.peak.set(held);
     }
 
+    /// Lowers the limit of the request on this replica only.
+    pub(crate) fn restrict(&self, limit: u64) {
+        self.limit.set(self.limit.get().min(limit));
+    }
+
     /// Continues the request of which `saved` is a clone.
     pub(crate) fn resume(&self, saved: &Self) {
         let inner_peak = self.peak();
         self.limit.set(saved.limit.get());
+        self.shared_limit.set(saved.shared_limit.get());
         self.held.set(saved.held.get());
         self.reserved.set(saved.reserved.get());
         self.needed.set(saved.needed.get());
@@ -97,11 +106,15 @@ impl Budget {
         self.reserve(0)
     }
 
-    /// Forgets a failed reservation, because the script that made it was rolled back and runs again.
-    pub(crate) fn rewind(&self, enclosing: Enclosing, held: u64) {
-        self.needed.set(0);
-        self.reserved.set(enclosing.0);
-        self.held.set(held);
+    /// Bytes that can still be reserved, apart from the restriction of this replica.
+    pub(crate) const fn available(&self) -> u64 {
+        self.shared_limit.get().saturating_sub(self.held.get() + self.reserved.get())
+    }
+
+    /// Releases bytes that the running command has reserved.
+    pub(crate) fn release(&self, bytes: usize) {
+        self.peak.set(self.peak());
+        self.reserved.set(self.reserved.get() - bytes as u64);
     }
 
     /// Reserves `bytes` until the command ends, and returns whether they fit.

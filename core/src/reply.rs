@@ -98,7 +98,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Bytes that the reply has allocated. They do not depend on the RESP version.
-    pub(crate) fn allocated_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.sum(
             REPLY_BYTES,
             |length, is_owned| if is_owned { length + ALLOCATION_BYTES } else { 0 },

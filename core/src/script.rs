@@ -1,5 +1,4 @@
-//! The script port: what the core asks of a Lua implementation, and what a script may ask of the core.
-//! The one adapter is the crate `steadfast-lua`; the core itself links no interpreter.
+//! The interface between the state machine and a Lua engine. The crate `steadfast-lua` implements it; the core links no interpreter.
 
 use alloc::vec::Vec;
 
@@ -10,47 +9,10 @@ use crate::functions::Function;
 use crate::reply::Reply;
 use crate::words::words;
 
-/// What instructions stand for: whatever a script does costs as many as the interpreter runs in that time, give or take half.
+/// The unit of all work is the instruction. It stands for about 5 ns, whether of the interpreter or of a command.
 pub const INSTRUCTIONS_PER_SECOND: u64 = 200_000_000;
 /// Bytes that a command reads or writes for the price of an instruction.
 pub const BYTES_PER_INSTRUCTION: u64 = 16;
-
-/// An engine may run a script of up to this many instructions in a faster way that does not count them, on some replicas only.
-pub const SHORT_SCRIPT_INSTRUCTIONS_MAX: u64 = 400_000;
-/// What it may take to compile a text.
-const COMPILING_INSTRUCTIONS_MAX: u64 = INSTRUCTIONS_PER_SECOND;
-/// What it takes to compile a word, with what stands behind it.
-const INSTRUCTIONS_PER_WORD: u64 = 20;
-/// Words that make Lua's compiler go through all jumps of their expression or loop once more.
-const JUMPS: [&[u8]; 4] = [b"and", b"or", b"elseif", b"break"];
-
-/// Nothing counts what the compiler does, so it is not begun where that may be too much. Returns the estimate, in instructions.
-///
-/// # Errors
-/// The text is too long, or has too many branches.
-pub(crate) fn check_compiling(code: &[u8]) -> Result<u64, ReplyError> {
-    let (mut words, mut jumps) = (0, 0);
-    for word in code.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_') {
-        words += 1;
-        jumps += u64::from(JUMPS.contains(&word));
-    }
-    let instructions = words * INSTRUCTIONS_PER_WORD + jumps * jumps / 2;
-    if instructions <= COMPILING_INSTRUCTIONS_MAX {
-        return Ok(instructions);
-    }
-    Err(ReplyError::fixed(
-        "ERR the script is too long to be compiled, or has too many branches; nothing was run. Divide it into several",
-    ))
-}
-
-/// Budgets of one script run. Counted, never timed, so that every replica stops at the same instruction.
-#[derive(Clone, Copy, Debug)]
-pub struct ScriptBudget {
-    /// Virtual-machine instructions.
-    pub instructions_max: u64,
-    /// Bytes that the script's values may take, measured in a fresh interpreter.
-    pub memory_bytes_max: usize,
-}
 
 /// Why a script did not end by itself.
 #[derive(Clone, PartialEq, Debug)]
@@ -60,6 +22,14 @@ pub enum ScriptFailure {
     Error(ReplyError),
     /// A budget was used up. The core rolls the script's writes back and says so.
     BudgetExceeded(ReplyError),
+}
+
+impl ScriptFailure {
+    /// The error for the client.
+    pub fn into_error(self) -> ReplyError {
+        let (Self::Error(error) | Self::BudgetExceeded(error)) = self;
+        error
+    }
 }
 
 /// What a call of a command came to.
@@ -76,8 +46,7 @@ pub trait ScriptHost {
     /// `redis.call` / `redis.pcall`: runs one command.
     ///
     /// # Errors
-    /// The script holds more memory outside of the interpreter than it may. It must end with `ScriptFailure::BudgetExceeded` and this
-    /// error, whatever it catches.
+    /// The request's memory budget is exceeded. The script must end with [`ScriptFailure::BudgetExceeded`], even inside `pcall`.
     fn call(&mut self, argv: &[&[u8]]) -> Result<Called, ReplyError>;
     /// `redis.acl_check_cmd`: whether the script's user may call a command that there is.
     fn may_call(&self, _argv: &[&[u8]]) -> bool {
@@ -92,9 +61,19 @@ pub trait ScriptHost {
     }
     /// `redis.log`: `level` is 0 (debug) to 3 (warning). Must not change the state.
     fn log(&mut self, _level: u8, _message: &[u8]) {}
-    /// Undoes everything the script wrote so far, so that the adapter can run it again from the start
-    /// in a fresh interpreter (see `ScriptEngine::run`).
-    fn rewind(&mut self);
+    /// Bytes that [`Self::reserve`] can still grant. For a script in the log, they are the same on every replica.
+    fn available_bytes(&self) -> usize {
+        usize::MAX
+    }
+    /// Charges memory of the engine to the request, before the engine allocates it.
+    ///
+    /// # Errors
+    /// The request's memory budget is exceeded. The script must end with [`ScriptFailure::BudgetExceeded`], even inside `pcall`.
+    fn reserve(&mut self, _bytes: usize) -> Result<(), ReplyError> {
+        Ok(())
+    }
+    /// Returns bytes that [`Self::reserve`] has granted.
+    fn release(&mut self, _bytes: usize) {}
     /// Seed of `math.random`, from the entry's stamp; the same each time it is asked during one run.
     fn seed(&self) -> u64;
 }
@@ -110,20 +89,19 @@ pub struct Callee<'a> {
     pub code: &'a [u8],
 }
 
-/// What a library came to when it was loaded.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Loaded {
-    /// What it has registered, in that order. No two have the same name, whatever the case.
-    pub functions: Vec<Function>,
-    /// What that took out of the budget of instructions.
-    pub instructions: u64,
-}
-
-/// A Lua 5.1 interpreter. The outcome must be a function of (script, keys, argv, host answers, budget) alone:
-/// nothing that an earlier script left in the interpreter, no address, clock or hash seed may show in it.
+/// A Lua 5.1 engine. The result and the cost of a script must depend only on its text, its arguments, its limit of instructions and the
+/// host's answers: never on earlier scripts, addresses or time.
 pub trait ScriptEngine {
-    /// Compiles without running; the error is the text that `SCRIPT LOAD` answers.
-    fn check(&mut self, body: &[u8]) -> Result<(), ReplyError>;
+    /// Compiles `body`, whose SHA-1 is `sha`, without running it.
+    ///
+    /// # Errors
+    /// The error reply of `SCRIPT LOAD`.
+    fn check(
+        &mut self,
+        sha: &str,
+        body: &[u8],
+        host: &mut dyn ScriptHost,
+    ) -> Result<(), ReplyError>;
 
     /// Runs `body` (`sha` is its lower-case hex SHA-1, the name that Redis's error texts use).
     fn run(
@@ -132,20 +110,20 @@ pub trait ScriptEngine {
         body: &[u8],
         keys: &[&[u8]],
         argv: &[&[u8]],
-        budget: ScriptBudget,
+        instructions_max: u64,
         host: &mut dyn ScriptHost,
     ) -> Result<Reply<'static>, ScriptFailure>;
 
-    /// Runs a library's code, which registers its functions and can do nothing else.
+    /// Runs a library's top-level code, and returns the functions that it has registered, in that order.
     ///
     /// # Errors
     /// Redis's texts for code that does not compile, or is wrong in what it registers; a budget that ran out.
     fn load(
         &mut self,
         code: &[u8],
-        budget: ScriptBudget,
+        instructions_max: u64,
         host: &mut dyn ScriptHost,
-    ) -> Result<Loaded, ReplyError>;
+    ) -> Result<Vec<Function>, ReplyError>;
 
     /// Runs a function of a library, whose code runs anew before it, within the same budget: what an earlier call has left in the
     /// library's variables must not show.
@@ -154,12 +132,11 @@ pub trait ScriptEngine {
         callee: Callee<'_>,
         keys: &[&[u8]],
         argv: &[&[u8]],
-        budget: ScriptBudget,
+        instructions_max: u64,
         host: &mut dyn ScriptHost,
     ) -> Result<Reply<'static>, ScriptFailure>;
 
-    /// The instructions that the last `run` or `call` used, including the commands that it called, or 0 if they were not counted. For a
-    /// script that stayed within its budgets, a result above [`SHORT_SCRIPT_INSTRUCTIONS_MAX`] must be the same on every replica.
+    /// The instructions that the last `check`, `run`, `load` or `call` used, including the commands that the script called.
     fn last_run_instructions(&self) -> u64 {
         0
     }
@@ -296,18 +273,4 @@ pub fn sha1_hex(body: &[u8]) -> [u8; 40] {
         *pair = [digit(byte >> 4), digit(byte & 15)];
     }
     hex
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// What the compiler would take minutes for is refused; long programs of the usual kind are not.
-    #[test]
-    fn what_compiles_too_long_is_refused() {
-        let usual = b"if KEYS[1] == 'a' or KEYS[2] then redis.call('GET', KEYS[1]) end\n";
-        assert!(check_compiling(&usual.repeat(5000)).is_ok());
-        assert!(check_compiling(&b"a or ".repeat(30_000)).is_err());
-        assert!(check_compiling(&b"f() ".repeat(5_000_000)).is_err());
-    }
 }

@@ -45,13 +45,11 @@ pub(crate) fn check_excess(times: usize, work: usize, cause: &str) -> Result<()>
     )))
 }
 
-/// Running totals of work. They wrap around, and include reads that only this node has served, so only differences have a meaning.
+/// A running total of work. It wraps around, and includes reads that only this node has served, so only differences have a meaning.
 #[derive(Debug, Default)]
 pub(crate) struct Work {
     /// Grows by the same amount on every replica that runs a command.
     counted: Cell<u64>,
-    /// Work of scripts that differs between replicas. It must not influence the state.
-    local: Cell<u64>,
 }
 
 impl Work {
@@ -125,19 +123,8 @@ impl Work {
         self.counted.get().wrapping_sub(mark) / BYTES_PER_INSTRUCTION
     }
 
-    /// Counts `instructions` that this replica has run, but another replica may not have.
-    pub(crate) fn run_locally(&self, instructions: u64) {
-        self.local.set(self.local.get().wrapping_add(instructions));
-    }
-
-    /// Reclassifies the work since `mark` as work that another replica may not have done.
-    pub(crate) fn make_local(&self, mark: u64) {
-        self.run_locally(self.instructions_since(mark));
-        self.counted.set(mark);
-    }
-
     /// All work of this replica, in instructions.
     pub(crate) fn total_instructions(&self) -> u64 {
-        self.instructions_since(0).wrapping_add(self.local.get())
+        self.instructions_since(0)
     }
 }

@@ -10,7 +10,6 @@ mod grammar;
 mod keys;
 mod lua;
 mod payload;
-mod simple;
 mod step;
 mod streams;
 mod words;
@@ -19,7 +18,6 @@ pub use dice::Dice;
 pub use extreme::{extreme_call, large_data};
 pub use grammar::options;
 pub use lua::library_script;
-pub use simple::simple_script;
 pub use step::{Call, Step, call, is_by_chance, is_dealt, is_ever_dealt, is_judged, step};
 
 /// A command, as its words.

@@ -1,219 +1,244 @@
-//! What a run may use up, and what it has used up: instructions and bytes, never time. Shared by the hook, which counts what
-//! the interpreter does, and by the library functions, which count what they do in its stead.
+//! Counts the instructions and the memory of one run, and stops the script when a budget is used up.
+//!
+//! A script is stopped by unwinding to [`Meter::contain`], so `pcall` cannot catch the stop and library code needs no checks.
 
 use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use steadfast_core::error::ReplyError;
+use steadfast_core::script::{BYTES_PER_INSTRUCTION, ScriptHost};
 
-/// Bytes that a library function reads or writes for the price of one instruction.
-const BYTES_PER_INSTRUCTION: usize = 8;
-/// Instructions that a library function counts for each value that it makes or looks at.
-pub(crate) const VALUE_INSTRUCTIONS: u64 = 24;
-/// What a call of a function that is not of Lua costs by itself.
-pub(crate) const FUNCTION_INSTRUCTIONS: u64 = 40;
-/// Bytes that an output may grow by before they are counted.
-const UNCOUNTED_BYTES_MAX: usize = 64;
-const STOPPED: &str = "the script ran out of its budget";
-const OUT_OF_MEMORY: &str = "not enough memory";
+/// The cost of converting one value between Lua and another format, in instructions.
+pub(crate) const VALUE_INSTRUCTIONS: u64 = 6;
+/// The cost of allocating and later freeing a block, in instructions, apart from its size.
+const ALLOCATION_INSTRUCTIONS: u64 = 12;
+/// The host is polled after this many instructions.
+const POLL_INSTRUCTIONS: u64 = 100_000;
+/// Memory is reserved from the host in multiples of this. The first step is free, so that a small script can run on a full node.
+const STEP_BYTES: usize = 32 << 10;
+/// While memory is plentiful, less garbage than this is not collected.
+const GARBAGE_BYTES_MIN: usize = 256 << 10;
 
-/// How often scripts run in an interpreter.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Use {
-    /// Once: what it uses up, and the order of names, are those of the script alone.
-    Once,
-    /// Again and again.
-    Often,
+const OUT_OF_INSTRUCTIONS: ReplyError = ReplyError::fixed(
+    "ERR the script was stopped: it used up its budget of instructions (script-instructions-max); nothing that it wrote was kept",
+);
+
+/// The payload with which a stopped script unwinds.
+struct Stop(ReplyError);
+
+/// The budgets of one run.
+pub(crate) struct Meter<'h> {
+    host: RefCell<&'h mut dyn ScriptHost>,
+    instructions: Cell<u64>,
+    instructions_max: u64,
+    /// The count above which the limit is checked and the host is polled.
+    next_check: Cell<u64>,
+    /// Bytes in use, including garbage.
+    used_bytes: Cell<usize>,
+    /// Bytes that the host has reserved, plus the free first step.
+    reserved_bytes: Cell<usize>,
+    /// Bytes that were in use after the last collection.
+    live_bytes: Cell<usize>,
+    wants_collection: Cell<bool>,
 }
 
-/// The counters of one run.
-#[derive(Debug)]
-pub(crate) struct Meter {
-    to_be_used: Use,
-    used: Cell<u64>,
-    /// Part of that for memory that the interpreter took, which may differ a little between replicas.
-    used_for_memory: Cell<u64>,
-    instructions_max: Cell<u64>,
-    memory_bytes_max: Cell<usize>,
-    stopped: Cell<bool>,
-    /// Whether something was thrown that has to do with limits which others may have moved.
-    limited: Cell<bool>,
-    /// Why the run was ended, if it is not for its own budgets.
-    ended: RefCell<Option<ReplyError>>,
-}
-
-impl Meter {
-    pub(crate) fn new(to_be_used: Use) -> Self {
+impl<'h> Meter<'h> {
+    pub(crate) fn new(host: &'h mut dyn ScriptHost, instructions_max: u64) -> Self {
         Self {
-            to_be_used,
-            used: Cell::default(),
-            used_for_memory: Cell::default(),
-            instructions_max: Cell::new(u64::MAX),
-            memory_bytes_max: Cell::new(usize::MAX),
-            stopped: Cell::default(),
-            limited: Cell::default(),
-            ended: RefCell::default(),
+            host: RefCell::new(host),
+            instructions: Cell::new(0),
+            instructions_max,
+            next_check: Cell::new(POLL_INSTRUCTIONS.min(instructions_max)),
+            used_bytes: Cell::new(0),
+            reserved_bytes: Cell::new(STEP_BYTES),
+            live_bytes: Cell::new(0),
+            wants_collection: Cell::new(false),
         }
     }
 
-    /// Whether others have run in this interpreter: what a script meets there that depends on them must not show.
-    pub(crate) fn is_shared(&self) -> bool {
-        self.to_be_used == Use::Often
-    }
-
-    /// A run begins that may use up so much.
-    pub(crate) fn begin(&self, instructions_max: u64, memory_bytes_max: usize) {
-        self.used.set(0);
-        self.used_for_memory.set(0);
-        self.instructions_max.set(instructions_max);
-        self.memory_bytes_max.set(memory_bytes_max);
-        self.stopped.set(false);
-        self.limited.set(false);
-        self.ended.replace(None);
-    }
-
-    /// The same without what memory cost: what a script may be told.
-    pub(crate) fn clock(&self) -> u64 {
-        self.used.get() - self.used_for_memory.get()
-    }
-
-    /// Counts what it cost to take memory, and to look through it for garbage.
-    pub(crate) fn use_up_for_memory(&self, instructions: usize) -> mlua::Result<()> {
-        let instructions = instructions as u64;
-        self.used_for_memory.set(self.used_for_memory.get() + instructions);
-        self.use_up(instructions)
-    }
-
-    /// Instructions that are left.
-    pub(crate) fn left(&self) -> u64 {
-        self.instructions_max.get().saturating_sub(self.used.get())
-    }
-
-    /// Whether the instructions ran out.
-    pub(crate) fn is_stopped(&self) -> bool {
-        self.stopped.get()
-    }
-
-    /// Counts without an error, where none can be thrown; whoever counts next throws it. True once the budget is used up.
-    pub(crate) fn count(&self, instructions: u64) -> bool {
-        self.used.set(self.used.get().saturating_add(instructions));
-        if self.used.get() > self.instructions_max.get() {
-            self.stopped.set(true);
+    /// Runs `work`, and then returns all reserved memory to the host. Any other panic passes through.
+    ///
+    /// # Errors
+    /// The script was stopped.
+    pub(crate) fn contain<T>(&self, work: impl FnOnce() -> T) -> Result<T, ReplyError> {
+        let outcome = catch_unwind(AssertUnwindSafe(work));
+        let reserved = self.reserved_bytes.replace(STEP_BYTES) - STEP_BYTES;
+        if reserved > 0 {
+            self.host.borrow_mut().release(reserved);
         }
-        self.stopped.get()
-    }
-
-    /// Counts; an error once the budget is used up, and ever after.
-    pub(crate) fn use_up(&self, instructions: u64) -> mlua::Result<()> {
-        if self.count(instructions) { Err(mlua::Error::runtime(STOPPED)) } else { Ok(()) }
-    }
-
-    /// Counts bytes that are read or written.
-    pub(crate) fn use_up_bytes(&self, bytes: usize) -> mlua::Result<()> {
-        self.use_up((bytes / BYTES_PER_INSTRUCTION) as u64)
-    }
-
-    /// Ends the run as if all instructions were used up.
-    pub(crate) fn stop(&self) -> mlua::Error {
-        self.stopped.set(true);
-        mlua::Error::runtime(STOPPED)
-    }
-
-    /// Notes what was thrown, if it tells of a limit: of nested calls, or of memory.
-    pub(crate) fn note_limit(&self, thrown: &mlua::Value) {
-        const TEXTS: [&str; 4] =
-            ["stack overflow", "error in error handling", OUT_OF_MEMORY, "out of Lua stack"];
-        let says = |text: &str| TEXTS.iter().any(|it| text.contains(it));
-        let is_one = match thrown {
-            mlua::Value::String(text) => says(&text.to_string_lossy()),
-            mlua::Value::Error(error) => says(&error.to_string()),
-            _ => false,
-        };
-        self.limited.set(self.limited.get() || is_one);
-        if is_one && self.is_shared() {
-            self.stopped.set(true); // whoever counts next throws it
+        match outcome {
+            Ok(_) if self.instructions() > self.instructions_max => Err(OUT_OF_INSTRUCTIONS),
+            Ok(result) => Ok(result),
+            Err(payload) => match payload.downcast::<Stop>() {
+                Ok(stop) => Err(stop.0),
+                Err(panic) => resume_unwind(panic),
+            },
         }
     }
 
-    /// Whether one was noted.
-    pub(crate) fn has_met_a_limit(&self) -> bool {
-        self.limited.get()
+    /// Stops the running script with `error`.
+    #[cold]
+    pub(crate) fn stop(error: ReplyError) -> ! {
+        resume_unwind(Box::new(Stop(error)))
     }
 
-    /// Ends the run for a reason that the host gives.
-    pub(crate) fn end(&self, why: ReplyError) -> mlua::Error {
-        self.ended.borrow_mut().get_or_insert(why); // the first one counts
-        self.stop()
+    /// Calls the host. `work` must not use the meter or the Lua state.
+    pub(crate) fn with_host<T>(&self, work: impl FnOnce(&mut dyn ScriptHost) -> T) -> T {
+        work(&mut **self.host.borrow_mut())
     }
 
-    /// The reason that the host gave.
-    pub(crate) fn ended(&self) -> Option<ReplyError> {
-        self.ended.borrow().clone()
+    /// The instructions that have been counted.
+    pub(crate) const fn instructions(&self) -> u64 {
+        self.instructions.get()
     }
 
-    /// An error if so many bytes outside of the interpreter are more than the run may have inside.
-    pub(crate) fn check_size(&self, bytes: usize) -> mlua::Result<()> {
-        if bytes > self.memory_bytes_max.get() { Err(out_of_memory()) } else { Ok(()) }
+    /// Counts instructions without checking the limit.
+    #[inline]
+    pub(crate) fn count(&self, instructions: u64) {
+        self.instructions.set(self.instructions().saturating_add(instructions));
+    }
+
+    /// Counts instructions, and stops the script if they exceed the limit.
+    #[inline]
+    pub(crate) fn charge(&self, instructions: u64) {
+        self.count(instructions);
+        if self.instructions() > self.next_check.get() {
+            self.check();
+        }
+    }
+
+    /// Charges for copying or scanning `bytes`.
+    #[inline]
+    pub(crate) fn charge_bytes(&self, bytes: usize) {
+        self.charge(bytes as u64 / BYTES_PER_INSTRUCTION);
+    }
+
+    #[cold]
+    fn check(&self) {
+        if self.instructions() > self.instructions_max {
+            Self::stop(OUT_OF_INSTRUCTIONS);
+        }
+        self.next_check.set((self.instructions() + POLL_INSTRUCTIONS).min(self.instructions_max));
+        self.with_host(|host| host.poll()).unwrap_or_else(|error| Self::stop(error));
+    }
+
+    /// Bytes in use, including garbage.
+    pub(crate) const fn used_bytes(&self) -> usize {
+        self.used_bytes.get()
+    }
+
+    /// Charges the time and the memory of a new block, before it is allocated.
+    #[inline]
+    pub(crate) fn allocate(&self, bytes: usize) {
+        self.hold(bytes);
+        self.charge(ALLOCATION_INSTRUCTIONS + bytes as u64 / (2 * BYTES_PER_INSTRUCTION));
+    }
+
+    /// Charges memory until [`Self::free`], and stops the script if the host has none left.
+    #[inline]
+    pub(crate) fn hold(&self, bytes: usize) {
+        self.used_bytes.set(self.used_bytes() + bytes);
+        if self.used_bytes() > self.reserved_bytes.get() {
+            self.reserve();
+        }
+    }
+
+    #[cold]
+    fn reserve(&self) {
+        let missing = (self.used_bytes() - self.reserved_bytes.get()).next_multiple_of(STEP_BYTES);
+        self.with_host(|host| host.reserve(missing)).unwrap_or_else(|error| Self::stop(error));
+        self.reserved_bytes.set(self.reserved_bytes.get() + missing);
+        self.plan_collection();
+    }
+
+    #[inline]
+    pub(crate) fn free(&self, bytes: usize) {
+        self.used_bytes.set(self.used_bytes() - bytes);
+        let spare = self.reserved_bytes.get().saturating_sub(self.used_bytes());
+        if spare > 2 * STEP_BYTES {
+            self.reserved_bytes.set(self.reserved_bytes.get() - (spare - STEP_BYTES));
+            self.host.borrow_mut().release(spare - STEP_BYTES);
+        }
+    }
+
+    /// Requests a collection if memory has doubled since the last one, or if garbage may take more than is still available. Must also be
+    /// called after a command, which may have used memory.
+    pub(crate) fn plan_collection(&self) {
+        let live = self.live_bytes.get();
+        let growth = self.used_bytes().saturating_sub(live);
+        // The lower bound limits how often a script that is close to its limit collects.
+        if growth > STEP_BYTES.max(live / 16) {
+            let available = self.with_host(|host| host.available_bytes());
+            if growth > GARBAGE_BYTES_MIN.max(live).min(available / 2) {
+                self.request_collection();
+            }
+        }
+    }
+
+    pub(crate) fn request_collection(&self) {
+        self.wants_collection.set(true);
+    }
+
+    #[inline]
+    pub(crate) const fn wants_collection(&self) -> bool {
+        self.wants_collection.get()
+    }
+
+    pub(crate) fn finish_collection(&self) {
+        self.wants_collection.set(false);
+        self.live_bytes.set(self.used_bytes());
+        // The collector's loops are metered, but each live object may also cost a cache miss.
+        self.charge(self.used_bytes() as u64 / 32);
     }
 }
 
-pub(crate) fn out_of_memory() -> mlua::Error {
-    mlua::Error::MemoryError(OUT_OF_MEMORY.to_owned())
-}
-
-/// Whether this was thrown because the memory budget ran out.
-pub(crate) fn is_out_of_memory(thrown: &mlua::Value) -> bool {
-    match thrown {
-        mlua::Value::String(text) => *text.as_bytes() == *OUT_OF_MEMORY.as_bytes(),
-        mlua::Value::Error(error) => is_memory_error(error),
-        _ => false,
-    }
-}
-
-pub(crate) fn is_memory_error(error: &mlua::Error) -> bool {
-    match error {
-        mlua::Error::MemoryError(_) => true,
-        mlua::Error::CallbackError { cause, .. } => is_memory_error(cause),
-        _ => false,
-    }
-}
-
-/// Bytes that a library function makes for the script. Counted as they come, and never more than the script's memory.
-#[derive(Debug)]
+/// Bytes that a library function builds for the script. Their memory and time are charged as they grow.
 pub(crate) struct Output<'a> {
-    meter: &'a Meter,
+    meter: &'a Meter<'a>,
     bytes: Vec<u8>,
-    counted: usize,
+    charged: usize,
 }
 
 impl<'a> Output<'a> {
-    pub(crate) fn new(meter: &'a Meter) -> Self {
-        Self { meter, bytes: Vec::new(), counted: 0 }
+    pub(crate) const fn new(meter: &'a Meter<'a>) -> Self {
+        Self { meter, bytes: Vec::new(), charged: 0 }
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    pub(crate) fn meter(&self) -> &'a Meter {
+    pub(crate) const fn meter(&self) -> &'a Meter<'a> {
         self.meter
     }
 
-    pub(crate) fn push(&mut self, byte: u8) -> mlua::Result<()> {
-        self.extend(&[byte])
+    #[inline]
+    pub(crate) fn push(&mut self, byte: u8) {
+        self.extend(&[byte]);
     }
 
-    pub(crate) fn extend(&mut self, bytes: &[u8]) -> mlua::Result<()> {
-        let length = self.bytes.len() + bytes.len();
-        if length - self.counted > UNCOUNTED_BYTES_MAX {
-            self.meter.check_size(length)?;
-            self.meter.use_up_bytes(length - self.counted)?;
-            self.counted = length;
+    #[inline]
+    pub(crate) fn extend(&mut self, bytes: &[u8]) {
+        if self.len() + bytes.len() > self.charged {
+            self.grow(self.len() + bytes.len());
         }
         self.bytes.extend_from_slice(bytes);
-        Ok(())
+    }
+
+    fn grow(&mut self, length: usize) {
+        let capacity = length + length / 2 + 256;
+        self.meter.allocate(capacity);
+        self.bytes.reserve_exact(capacity - self.len());
+        self.meter.free(std::mem::replace(&mut self.charged, capacity));
+    }
+}
+
+impl Drop for Output<'_> {
+    fn drop(&mut self) {
+        self.meter.free(self.charged);
     }
 }

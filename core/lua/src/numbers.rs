@@ -1,29 +1,72 @@
-//! Numbers as Redis and C print and read them: `%.17g` and `strtod`, without the C library, so that every platform agrees.
+//! Prints and parses numbers as C and Redis do, without the C library, so that every platform gives the same results.
 
-use steadfast_core::number::{int_bytes, print_double};
+use smallvec::SmallVec;
+use steadfast_core::number::print_double;
 
-/// A number as a command's word, by the rules of Redis 7.2 and later: whole ones have all their digits.
-pub(crate) fn print_word(value: f64) -> Vec<u8> {
-    const WHOLE_MAX: f64 = (1_u64 << 62) as f64;
-    let whole = value as i64;
-    if value.abs() <= WHOLE_MAX && is_equal(whole as f64, value) {
-        return int_bytes(whole);
-    }
-    print_double(value).into_bytes()
+use crate::meter::{Meter, VALUE_INSTRUCTIONS};
+
+/// The cost of a function such as `pow` or `log`, in instructions.
+pub(crate) const MATH_INSTRUCTIONS: u64 = 16;
+/// The cost of parsing a number of more than 19 digits, which may need arbitrary precision.
+const LONG_NUMBER_INSTRUCTIONS: u64 = 2000;
+
+/// A printed number.
+pub(crate) type Digits = SmallVec<[u8; 32]>;
+
+/// Replaces any NaN by the positive quiet one. Processors differ in the sign and payload of the NaN that an operation produces.
+pub(crate) const fn canonical(value: f64) -> f64 {
+    if value.is_nan() { f64::from_bits(0x7FF8 << 48) } else { value }
 }
 
-/// As `printf("%.{precision}g")`.
-pub(crate) fn print_general(value: f64, precision: usize) -> String {
+/// Rounds toward zero. A number that is out of range becomes `i64::MIN`, as in Redis on amd64.
+pub(crate) fn truncate(number: f64) -> i64 {
+    const LIMIT: f64 = 9_223_372_036_854_775_808.0;
+    if (-LIMIT..LIMIT).contains(&number) { number as i64 } else { i64::MIN }
+}
+
+/// The exponent field of `value`, without its bias.
+pub(crate) const fn binary_exponent(value: f64) -> i32 {
+    ((value.to_bits() >> 52) & 0x7FF) as i32 - 1023
+}
+
+/// Prints `value` directly if it is a whole number below `limit`, and otherwise with `print`.
+#[inline]
+fn print(value: f64, limit: f64, meter: &Meter<'_>, print: impl FnOnce() -> String) -> Digits {
+    let whole = value as i64;
+    if value.abs() < limit && (whole as f64).to_bits() == value.to_bits() {
+        meter.charge(VALUE_INSTRUCTIONS);
+        return Digits::from_slice(itoa::Buffer::new().format(whole).as_bytes());
+    }
+    let exponent = if value == 0.0 { 0 } else { binary_exponent(value).unsigned_abs() };
+    meter.charge(100 + u64::from(exponent));
+    Digits::from_slice(print().as_bytes())
+}
+
+/// Prints an argument of a command by the rules of Redis 7.2 and later: a whole number keeps all its digits.
+pub(crate) fn print_argument(value: f64, meter: &Meter<'_>) -> Digits {
+    let value = value + 0.0; // removes the sign of zero
+    print(value, ((1_u64 << 62) as f64).next_up(), meter, || print_double(value))
+}
+
+/// Prints a double of a reply as RESP2 does.
+pub(crate) fn print_score(value: f64, meter: &Meter<'_>) -> Digits {
+    print(value, 1e15, meter, || print_double(value))
+}
+
+/// Prints as `printf("%.{precision}g")`, for a precision from 1 to 14. NaN has no sign.
+pub(crate) fn print_general(value: f64, precision: usize, meter: &Meter<'_>) -> Digits {
+    print(value, 10_u64.pow(precision as u32) as f64, meter, || {
+        general(canonical(value), precision)
+    })
+}
+
+fn general(value: f64, precision: usize) -> String {
     if value == 0.0 {
         return if value.is_sign_negative() { "-0" } else { "0" }.to_owned();
     }
     if !value.is_finite() {
         let sign = if value.is_sign_negative() { "-" } else { "" };
         return format!("{sign}{}", if value.is_nan() { "nan" } else { "inf" });
-    }
-    // Most numbers are short integers, which need no search for their digits.
-    if value.fract() == 0.0 && value.abs() < 10_f64.powi(precision.min(15) as i32) {
-        return (value as i64).to_string();
     }
     let text = format!("{value:.*e}", precision - 1);
     let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
@@ -50,8 +93,30 @@ pub(crate) fn is_equal(one: f64, other: f64) -> bool {
     one.partial_cmp(&other) == Some(std::cmp::Ordering::Equal)
 }
 
-/// The number at the start of a text, and the bytes that it takes: decimal, hexadecimal, `inf` or `nan`.
-pub(crate) fn read_number(text: &[u8]) -> Option<(f64, usize)> {
+/// C's `isspace`.
+pub(crate) const fn is_space(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t'..=b'\r')
+}
+
+/// Parses the number at the start of `text` as `strtod` does. Returns it with the count of bytes that were read.
+pub(crate) fn read_number(text: &[u8], meter: &Meter<'_>) -> Option<(f64, usize)> {
+    let spaces = text.iter().take_while(|byte| is_space(**byte)).count();
+    let text = &text[spaces..];
+    // The parser may look at all of these bytes, even if they turn out not to be part of the number.
+    let candidate =
+        text.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.(_".contains(byte));
+    let (scanned, digits) = candidate
+        .fold((0, 0), |(all, digits), byte| (all + 1, digits + u64::from(byte.is_ascii_digit())));
+    meter.charge(VALUE_INSTRUCTIONS + spaces as u64 + scanned);
+    let (value, length) = parse(text)?;
+    if digits > 19 {
+        meter.charge(LONG_NUMBER_INSTRUCTIONS);
+    }
+    Some((value, spaces + length))
+}
+
+/// Parses a decimal or hexadecimal number, `inf` or `nan`.
+fn parse(text: &[u8]) -> Option<(f64, usize)> {
     let sign = usize::from(matches!(text.first(), Some(b'-' | b'+')));
     let rest = text.get(sign..)?;
     let (value, length) = named(rest).or_else(|| hexadecimal(rest)).or_else(|| decimal(rest))?;
@@ -184,12 +249,12 @@ mod tests {
             (1e-7, "9.9999999999999995e-08"),
             (f64::INFINITY, "inf"),
         ] {
-            assert_eq!(print_general(value, 17), text);
+            assert_eq!(general(value, 17), text);
         }
         for (value, text) in [(0.1, "0.1"), (1e14, "1e+14"), (1.0 / 3.0, "0.33333333333333")] {
-            assert_eq!(print_general(value, 14), text);
+            assert_eq!(general(value, 14), text);
         }
-        assert_eq!(print_general(99.0, 1), "1e+02");
+        assert_eq!(general(99.0, 1), "1e+02");
     }
 
     /// As `strtod` reads.
@@ -210,14 +275,14 @@ mod tests {
             ("1e999", f64::INFINITY, 5),
             ("0x1p-1074", 5e-324, 9),
         ] {
-            assert_eq!(read_number(text.as_bytes()), Some((value, length)), "{text}");
+            assert_eq!(parse(text.as_bytes()), Some((value, length)), "{text}");
         }
         assert_eq!(
-            read_number(b"nan(1x)").map(|(value, length)| (value.is_nan(), length)),
+            parse(b"nan(1x)").map(|(value, length)| (value.is_nan(), length)),
             Some((true, 7))
         );
         for text in ["", "-", ".", "x", "e5"] {
-            assert_eq!(read_number(text.as_bytes()), None, "{text}");
+            assert_eq!(parse(text.as_bytes()), None, "{text}");
         }
     }
 }

@@ -9,12 +9,10 @@ use super::{Txn, View};
 use crate::error::{ReplyError, Result};
 use crate::functions::{Head, Libraries, Library, Present};
 use crate::reply::Reply;
-use crate::script::{Callee, Script, ScriptBudget, check_compiling};
+use crate::script::{Callee, Script};
 
 /// Which part of a call's budget a library may use up when it is loaded: it uses that up again for each call.
 const LOADED_PART: u64 = 10;
-/// What it costs to have an interpreter for a library to be loaded in.
-const INTERPRETER_INSTRUCTIONS: u64 = 50_000;
 
 impl<'a> View<'a> {
     /// All libraries of functions.
@@ -55,8 +53,7 @@ impl Txn<'_> {
         texts: impl Iterator<Item = Result<T>>,
         present: Present,
     ) -> Result<()> {
-        let budget = self.script_budget();
-        let mut left = budget.instructions_max / LOADED_PART;
+        let mut left = self.settings().script_instructions_max() / LOADED_PART;
         let mut loaded: BTreeMap<String, Arc<Library>> = BTreeMap::new();
         let (mut names, mut bytes) = (BTreeSet::new(), 0);
         for text in texts {
@@ -67,28 +64,23 @@ impl Txn<'_> {
             }
             self.keyspace.budget.reserve(2 * text.as_ref().len())?;
             let head = Head::parse(text.as_ref())?;
-            self.keyspace.work.run(check_compiling(head.code)?);
+
             if loaded.contains_key(&head.name) {
                 return Err(already_exists("Library '", &head.name, "'"));
             }
-            let budget = ScriptBudget { instructions_max: left, ..budget };
-            let engine = self.engine.take().ok_or(Self::NESTED)?;
-            let outcome = engine.load(head.code, budget, self);
-            self.engine = Some(engine);
-            // An error does not report how many instructions ran.
-            let used = outcome.as_ref().map_or(left, |loaded| loaded.instructions);
-            self.keyspace.work.run(used + INTERPRETER_INSTRUCTIONS);
-            let outcome = outcome?;
-            left = left.saturating_sub(outcome.instructions + INTERPRETER_INSTRUCTIONS);
-            if outcome.functions.is_empty() {
+            let mark = self.keyspace.work.mark();
+            let functions =
+                self.with_engine(|engine, host| engine.load(head.code, left, host))??;
+            left = left.saturating_sub(self.keyspace.work.instructions_since(mark));
+            if functions.is_empty() {
                 return Err(ReplyError::fixed("ERR No functions registered"));
             }
-            for function in &outcome.functions {
+            for function in &functions {
                 if !names.insert(function.name.to_ascii_lowercase()) {
                     return Err(already_exists("Function ", &function.name, ""));
                 }
             }
-            let library = Library::new(text.as_ref(), outcome.functions)?;
+            let library = Library::new(text.as_ref(), functions)?;
             self.keyspace.budget.reserve(2 * library.bytes())?;
             loaded.insert(head.name, Arc::new(library));
         }
@@ -159,8 +151,8 @@ impl Txn<'_> {
         let sha = core::str::from_utf8(&library.sha).unwrap_or_default();
         let callee = Callee { name: &function.name, sha, code: library.code() };
         let script = Script { code: callee.code, flags: function.flags, is_declared: true };
-        self.run_as(script, read_only, |engine, budget, host| {
-            engine.call(callee, keys, argv, budget, host)
+        self.run_as(script, read_only, |engine, instructions_max, host| {
+            engine.call(callee, keys, argv, instructions_max, host)
         })
     }
 }

@@ -3,9 +3,9 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{SCRIPT_MEMORY_BYTES_MAX, Txn, sha_key};
+use super::{Txn, sha_key};
 use crate::acl::{Asked, Attempt, Context};
-use crate::budget::Enclosing;
+
 use crate::canary::{Canary, is_planted};
 use crate::commands::{
     Flags, Group, Keys, OF_GATEWAYS, Renamed, SELECT, UNKNOWN_IN_SCRIPT, group_of, lookup, resolve,
@@ -14,14 +14,8 @@ use crate::commands::{
 use crate::error::{ReplyError, Result};
 use crate::keyspace::Start;
 use crate::reply::Reply;
-use crate::script::{
-    Called, SHORT_SCRIPT_INSTRUCTIONS_MAX, Script, ScriptBudget, ScriptEngine, ScriptFailure,
-    ScriptFlags, ScriptHost, check_compiling,
-};
+use crate::script::{Called, Script, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost};
 use crate::scripts::{self, ScriptSha};
-
-/// Bytes by which a script may make grow what all data takes, with what is kept to take it back.
-const SCRIPT_WRITES_BYTES_MAX: u64 = 256 << 20;
 
 /// Where a running script began, and how far it is.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,26 +23,16 @@ pub(super) struct ScriptRun {
     start: Start,
     /// The database that is selected again when it has ended.
     db: usize,
-    /// Calls it made so far: each has a seed of its own, and the same one after a rewind.
+    /// Calls it made so far: each has a seed of its own.
     pub(super) calls: u64,
     /// Whether its first line promises not to write.
     no_writes: bool,
-    /// Bytes that all data took at its start.
-    held_bytes: u64,
     /// Whether it must not begin to write what may need more memory.
     is_full: bool,
-    /// The reservations of the request at the start of the script.
-    enclosing: Enclosing,
-    /// The mark of the work count at its start.
-    work: u64,
 }
 
 impl Txn<'_> {
-    /// What a script writes is kept twice until it ends: as data, and to take it back.
-    const WROTE_TOO_MUCH: ReplyError = ReplyError::fixed(
-        "ERR the script was stopped: it wrote more than 256 MiB, and nothing of that was kept; write less at once, by several scripts",
-    );
-    pub(super) const NESTED: ReplyError = ReplyError::fixed("ERR a script can't run another one");
+    const NESTED: ReplyError = ReplyError::fixed("ERR a script can't run another one");
 
     /// Puts a script that compiles into the replicated cache, to stay there unless it came by EVAL.
     ///
@@ -64,11 +48,9 @@ impl Txn<'_> {
             drop(self.keyspace.use_script(&sha)); // of those that may be forgotten it is the last one now
             return Ok(());
         }
-        if let Some(engine) = self.engine.as_deref_mut() {
-            let code = Script::parse(body)?.code;
-            self.keyspace.work.run(check_compiling(code)?);
-            engine.check(code)?;
-        }
+        let (name, code) =
+            (core::str::from_utf8(&sha).unwrap_or_default(), Script::parse(body)?.code);
+        self.with_engine(|engine, host| engine.check(name, code, host))??;
         // EVAL must work on a full node, because the script may free memory.
         let limits = self.keyspace.limits();
         let is_skipped =
@@ -100,8 +82,8 @@ impl Txn<'_> {
     ) -> Result<Reply<'static>> {
         let script = Script::parse(body)?;
         let sha = core::str::from_utf8(sha).unwrap_or_default();
-        self.run_as(script, read_only, |engine, budget, host| {
-            engine.run(sha, script.code, keys, argv, budget, host)
+        self.run_as(script, read_only, |engine, instructions_max, host| {
+            engine.run(sha, script.code, keys, argv, instructions_max, host)
         })
     }
 
@@ -113,7 +95,7 @@ impl Txn<'_> {
         read_only: bool,
         work: impl FnOnce(
             &mut dyn ScriptEngine,
-            ScriptBudget,
+            u64,
             &mut Self,
         ) -> Result<Reply<'static>, ScriptFailure>,
     ) -> Result<Reply<'static>> {
@@ -123,27 +105,15 @@ impl Txn<'_> {
         if is_full && script.is_declared && !no_writes {
             return Err(self.keyspace.out_of_memory());
         }
-        // The script cache may have changed, and the script must start from the same total if it runs again.
-        let enclosing = self.keyspace.budget.enter();
-        self.keyspace.budget.leave(enclosing, self.keyspace.held_bytes())?;
-        let engine = self.engine.take().ok_or(Self::NESTED)?;
+        // The script cache may have grown.
+        self.keyspace.budget.leave(self.keyspace.budget.enter(), self.keyspace.held_bytes())?;
         let request = self.keyspace.begin_script();
-        self.keyspace.work.touch(script.code.len());
-        self.script = ScriptRun {
-            start: self.keyspace.start(),
-            db: self.db,
-            calls: 0,
-            no_writes,
-            held_bytes: self.keyspace.held_bytes(),
-            is_full,
-            enclosing,
-            work: self.keyspace.work.mark(),
-        };
-        let outcome = work(engine, self.script_budget(), self);
-        let instructions = engine.last_run_instructions();
-        self.engine = Some(engine);
+        self.script =
+            ScriptRun { start: self.keyspace.start(), db: self.db, calls: 0, no_writes, is_full };
+        let instructions_max = self.settings().script_instructions_max();
+        let outcome = self.with_engine(|engine, host| work(engine, instructions_max, host));
+        let outcome = outcome.unwrap_or_else(|error| Err(ScriptFailure::Error(error)));
         self.db = self.script.db;
-        let is_stopped = matches!(outcome, Err(ScriptFailure::BudgetExceeded(_)));
         let reply = match outcome {
             Ok(reply) => Ok(reply),
             Err(ScriptFailure::Error(error)) => Err(error),
@@ -155,31 +125,26 @@ impl Txn<'_> {
             }
         };
         self.keyspace.end_script(request);
-        self.count_script(instructions, is_stopped);
+
         reply
     }
 
-    /// Counts the `instructions` of the script that has just ended. The commands that it called are included, and are counted already.
-    fn count_script(&self, instructions: u64, is_stopped: bool) {
-        let work = &self.keyspace.work;
-        let interpreted = instructions.saturating_sub(work.instructions_since(self.script.work));
-        if is_stopped {
-            // Replicas may run out of memory at different instructions, so all of them count the whole budget.
-            work.make_local(self.script.work);
-            work.run(self.script_budget().instructions_max);
-        } else if instructions > SHORT_SCRIPT_INSTRUCTIONS_MAX {
-            work.run(interpreted);
-        } else {
-            work.run_locally(interpreted);
-        }
-    }
-
-    /// What a script may use up.
-    pub(super) const fn script_budget(&self) -> ScriptBudget {
-        ScriptBudget {
-            instructions_max: self.settings().script_instructions_max(),
-            memory_bytes_max: SCRIPT_MEMORY_BYTES_MAX,
-        }
+    /// Runs `work` with the engine and with this transaction as its host, and counts the engine's instructions.
+    ///
+    /// # Errors
+    /// A script is already running.
+    pub(super) fn with_engine<T>(
+        &mut self,
+        work: impl FnOnce(&mut dyn ScriptEngine, &mut Self) -> T,
+    ) -> Result<T> {
+        let engine = self.engine.take().ok_or(Self::NESTED)?;
+        let mark = self.keyspace.work.mark();
+        let outcome = work(engine, self);
+        // The commands that the script has called are counted already.
+        let counted = self.keyspace.work.instructions_since(mark);
+        self.keyspace.work.run(engine.last_run_instructions().saturating_sub(counted));
+        self.engine = Some(engine);
+        Ok(outcome)
     }
 }
 
@@ -217,11 +182,16 @@ impl ScriptHost for Txn<'_> {
         self.keyspace.check(self.by, &asked).is_ok()
     }
 
-    fn rewind(&mut self) {
-        self.take_back();
-        self.keyspace.rewind(self.script.start);
-        self.keyspace.budget.rewind(self.script.enclosing, self.script.held_bytes);
-        self.keyspace.work.make_local(self.script.work);
+    fn available_bytes(&self) -> usize {
+        self.keyspace.budget.available() as usize
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<()> {
+        self.keyspace.budget.reserve(bytes)
+    }
+
+    fn release(&mut self, bytes: usize) {
+        self.keyspace.budget.release(bytes);
     }
 
     fn seed(&self) -> u64 {
@@ -230,13 +200,6 @@ impl ScriptHost for Txn<'_> {
 }
 
 impl<'a> Txn<'a> {
-    /// A script is told no more than it has room for.
-    pub(super) fn check_size(&self, reply: &Reply<'_>) -> Result<()> {
-        let is_asked_by_script = self.engine.is_none();
-        let is_too_much = is_asked_by_script && reply.bytes() > SCRIPT_MEMORY_BYTES_MAX;
-        if is_too_much { Err(Self::ASKED_TOO_MUCH) } else { Ok(()) }
-    }
-
     /// Undoes what the script wrote.
     fn take_back(&mut self) {
         self.keyspace.take_back(self.script.start);
@@ -294,12 +257,6 @@ impl<'a> Txn<'a> {
             self.run(spec, argv)
         });
         self.keyspace.budget.reserve(0)?; // a script cannot catch this error
-        if outcome == Err(Self::ASKED_TOO_MUCH) {
-            return Err(Self::ASKED_TOO_MUCH);
-        }
-        if self.keyspace.held_bytes() > self.script.held_bytes + SCRIPT_WRITES_BYTES_MAX {
-            return Err(Self::WROTE_TOO_MUCH);
-        }
         let reply = outcome.unwrap_or_else(Reply::Error);
         Ok(Called { reply, instructions: self.keyspace.work.instructions_since(work) })
     }

@@ -306,8 +306,6 @@ fn gateways_are_told() {
         (denied.len(), &denied[0].object[..], &denied[0].user[..]),
         (16, &b"get"[..], &b"bob"[..])
     );
-    let denied = tell(&mut world, &command("bob", &[b"EVAL", b"GET b;!rewind", b"0"])).0;
-    assert_eq!(denied.len(), 1, "a script that begins again is denied once");
     let batch =
         crate::world::batch(0, &[words("ACL DELUSER bob nobody"), words("ACL DELUSER default")]);
     let changed = tell(&mut world, &batch).1;

@@ -339,10 +339,11 @@ fn short_commands_stay_cheap() {
 #[test]
 fn flushing_again_and_again_is_paid_for() {
     let mut world = world();
+    world.say("CONFIG SET room-bytes 100000000");
     world.say("CONFIG SET script-instructions-max 1000000");
     let body = "while true do redis.call('SET', 'x', 1) redis.call('FLUSHDB') end";
     let outcome = eval(&mut world, body, &[]);
-    assert!(outcome.contains("it wrote more than 256 MiB"), "{outcome}");
+    assert!(outcome.starts_with("-OOM"), "{outcome}");
 }
 
 /// A script that writes without end is taken back before memory is full, whatever it writes.
@@ -350,6 +351,7 @@ fn flushing_again_and_again_is_paid_for() {
 fn scripts_write_so_much_and_no_more() {
     let mut world = world();
     world.say("SET old value");
+    world.say("CONFIG SET room-bytes 200000000");
     world.say("CONFIG SET script-instructions-max 2000000000");
     for body in [
         "for i = 1, 1e9 do redis.call('SETRANGE', 'x' .. i, 50000000, 'a') end",
@@ -357,7 +359,7 @@ fn scripts_write_so_much_and_no_more() {
         "redis.call('SETRANGE', 'x', 50000000, 'a') for i = 1, 1e9 do pcall(redis.call, 'RENAME', 'x', 'y') redis.call('COPY', 'y', 'x' .. i) redis.call('COPY', 'y', 'x') end",
     ] {
         let outcome = eval(&mut world, body, &[]);
-        assert!(outcome.contains("it wrote more than 256 MiB"), "{body}: {outcome}");
+        assert!(outcome.starts_with("-OOM"), "{body}: {outcome}");
         assert_eq!((world.say("DBSIZE"), world.say("GET old")), (":1".into(), "value".into()));
     }
 }
@@ -366,6 +368,7 @@ fn scripts_write_so_much_and_no_more() {
 #[test]
 fn what_is_given_back_does_not_count() {
     let mut world = filled();
+    world.say("CONFIG SET room-bytes 200000000");
     let body = "local v = string.rep('x', 2 ^ 20) for i = 1, 4000 do redis.call('SET', 'new', v) end return 'ran'";
     assert_eq!(eval(&mut world, body, &[]), "ran", "with the budgets that there are by default");
     world.say("CONFIG SET script-instructions-max 2000000000");
@@ -379,35 +382,11 @@ fn what_is_given_back_does_not_count() {
     }
 }
 
-/// Nor does what a script did before it began again, which some replicas have done and others have not.
-#[test]
-fn what_a_script_does_twice_counts_once() {
-    let mut world = World::new();
-    let fields: Vec<String> = (0..600).map(|number| format!(" {number} x")).collect();
-    let fields = fields.concat();
-    assert_eq!(world.say(&format!("HSET h large {}{fields}", "x".repeat(14 << 20))), ":601");
-    (0..40).for_each(|number| assert_eq!(world.say(&format!("COPY h h{number}")), ":1"));
-    // 280 MiB are taken out of trees that are in use elsewhere, and as much again.
-    let changes = (0..40).map(|number| format!("HSET h{number} 1 y;"));
-    let removals = (0..20).map(|number| format!("HDEL h{number} large;"));
-    let body: String = changes.chain(removals).collect();
-    assert_eq!(world.script(&format!("{body}!rewind")), ":1");
-}
-
-/// Who waits for a key is served in the order in which the script wrote that counts.
-#[test]
-fn a_script_that_begins_again_wakes_nobody_before_that() {
-    let mut world = World::new();
-    world.run_as(9, "BRPOPLPUSH a c 0");
-    world.run_as(10, "BRPOPLPUSH b c 0");
-    assert_eq!(world.script("!first RPUSH a 1;!rewind;RPUSH b 2;RPUSH a 1"), ":1");
-    assert_eq!(world.say("LRANGE c 0 -1"), "[1 2]");
-}
-
 /// A reply of a quarter of the memory fits as often as it is asked for, and so does every key one by one.
 #[test]
 fn garbage_is_no_memory() {
     let mut world = world();
+    world.say("CONFIG SET room-bytes 60000000");
     world.say("CONFIG SET script-instructions-max 2000000000");
     for (body, expected) in [
         ("for i = 1, 100000 do redis.call('SET', 'key:' .. i, i) end return 'ran'", "ran"),

@@ -544,7 +544,7 @@ fn scripts_that_fail() {
     assert_eq!(world.script("SET a 2;SET b 2;DEL a;!budget"), "-ERR budget");
     assert_eq!(world.read("GET a"), "1");
     assert_eq!(world.read("EXISTS b"), ":0");
-    assert_eq!(world.script("INCR a;!rewind;INCR a"), ":3");
+
     assert!(world.script("EVAL x 0").starts_with("-ERR"), "scripts do not start scripts");
     assert!(world.script("NOSUCH").starts_with("-ERR"), "unknown commands are errors");
     assert!(world.script("GET").starts_with("-ERR"), "arity is checked");

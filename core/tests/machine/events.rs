@@ -30,7 +30,6 @@ fn what_is_taken_back_is_not_told() {
     for (script, expected) in [
         ("SET k 1;!panic", vec![]),
         ("SET k 1;RPUSH l 1;!budget", vec![]),
-        ("SET k 1;!rewind", vec!["set k"]),
         ("SET k 1;DEL k;!error", vec!["set k", "del k"]),
     ] {
         let command = vec![b"EVAL".to_vec(), script.as_bytes().to_vec(), b"0".to_vec()];

@@ -475,30 +475,6 @@ proptest! {
         prop_assert_eq!(touched.snapshot(), untouched.snapshot());
     }
 
-    /// A script that is run again from its start has the outcome of one run.
-    #[test]
-    fn a_script_that_rewinds_runs_once(before in steps(8), commands in vec(command(), 1..8)) {
-        let lines: Vec<Vec<u8>> = commands.iter().map(|command| command.join(&b' ')).collect();
-        let body = lines.join(&b';');
-        let (mut plain, mut rewound) = (World::new(), World::new());
-        for step in &before {
-            take(&mut plain, step);
-            take(&mut rewound, step);
-        }
-        let body = String::from_utf8(body).expect("commands are ASCII here");
-        let again = rewound.script(&format!("{body};!rewind"));
-        prop_assert_eq!(plain.script(&body), again);
-        prop_assert_eq!(plain.machine.revision(), rewound.machine.revision());
-        prop_assert_eq!(plain.machine.lookups(), rewound.machine.lookups());
-        for line in ["KEYS *", "DBSIZE", "SCAN 0 COUNT 1000"] {
-            prop_assert_eq!(plain.read(line), rewound.read(line));
-        }
-        for key in KEYS {
-            prop_assert_eq!(plain.read(&format!("GET {key}")), rewound.read(&format!("GET {key}")));
-            prop_assert_eq!(plain.read(&format!("PTTL {key}")), rewound.read(&format!("PTTL {key}")));
-        }
-    }
-
     /// Parcels that came twice, too early, or from an incarnation that may not write, change nothing.
     #[test]
     fn only_the_next_parcel_counts(

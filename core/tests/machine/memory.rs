@@ -90,9 +90,11 @@ fn a_transaction_over_budget_is_rolled_back() {
         "SWAPDB 0 1",
     ]);
     // A script that is rolled back by itself must not lose what the transaction still needs for its own rollback.
-    for body in
-        ["DEL taken;APPEND text y;HSET hash f3 w;!budget", "RPOP taken;SET text z;DEL hash;!rewind"]
-    {
+    for body in [
+        "DEL taken;APPEND text y;HSET hash f3 w;!budget",
+        "RPOP taken;SET text z;DEL hash;!budget",
+        "RPOP taken;SET text z;DEL hash",
+    ] {
         calls.push((0, vec![b"EVAL".to_vec(), body.into(), b"0".to_vec()]));
     }
     calls.extend(transaction(&["DEL taken text", "SETBIT k 4000000000 1", "SET after 1"]));

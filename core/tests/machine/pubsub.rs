@@ -73,7 +73,7 @@ fn what_is_taken_back_is_not_published() {
     for (script, told) in [
         ("PUBLISH a 1;!panic", 0),
         ("PUBLISH a 1;!budget", 0),
-        ("PUBLISH a 1;PUBLISH a 2;!rewind", 2),
+        ("PUBLISH a 1;PUBLISH a 2", 2),
         ("PUBLISH a 1;!error", 1),
         ("PUBLISH nobody 1", 0),
     ] {

@@ -8,7 +8,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, Test
 use steadfast_core::commands::{FAMILIES, resolve};
 use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
-use steadfast_core::script::{Called, ScriptBudget, ScriptEngine, ScriptHost, sha1_hex};
+use steadfast_core::script::{Called, ScriptEngine, ScriptHost, sha1_hex};
 use steadfast_generate::{
     Call, Dice, Step, Words, call, is_by_chance, is_dealt, is_ever_dealt, is_judged, library_script,
 };
@@ -277,7 +277,7 @@ impl ScriptHost for Nobody {
     fn call(&mut self, _: &[&[u8]]) -> Result<Called, ReplyError> {
         Ok(Called { reply: Reply::Nil, instructions: 0 })
     }
-    fn rewind(&mut self) {}
+
     fn seed(&self) -> u64 {
         1
     }
@@ -286,11 +286,11 @@ impl ScriptHost for Nobody {
 /// What a script comes to, and what it costs, does not depend on what its interpreter did before: replicas stop at the same instruction.
 #[test]
 fn interpreters_agree_on_what_a_script_costs() {
-    let budget = ScriptBudget { instructions_max: 10_000_000, memory_bytes_max: 64 << 20 };
+    let budget = 10_000_000;
     let run = |engine: &mut Engine, body: &[u8]| {
         let sha = String::from_utf8(sha1_hex(body).to_vec()).expect("hex");
         let outcome = engine.run(&sha, body, &[], &[], budget, &mut Nobody);
-        (format!("{outcome:?}"), engine.instructions_used())
+        (format!("{outcome:?}"), engine.last_run_instructions())
     };
     let mut number = 0;
     let mut source = || spread(&mut number);

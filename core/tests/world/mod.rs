@@ -10,12 +10,11 @@ use steadfast_core::entry::{
     push_transaction,
 };
 use steadfast_core::error::ReplyError;
+use steadfast_core::functions::Function;
 use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine, WatchOutcome};
 use steadfast_core::pubsub::Subscriber;
 use steadfast_core::reply::Reply;
-use steadfast_core::script::{
-    Callee, Loaded, ScriptBudget, ScriptEngine, ScriptFailure, ScriptHost, Surroundings,
-};
+use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost, Surroundings};
 use steadfast_core::settings::Settings;
 use steadfast_core::stamp::{Stamp, UnixMillis};
 use steadfast_core::touched::Touched;
@@ -29,13 +28,12 @@ pub const START: u64 = 1_700_000_000_000;
 /// A `latest` that never comes.
 pub const NO_LIMIT: UnixMillis = UnixMillis(u64::MAX);
 
-/// Commands separated by `;`, words by spaces. `!panic`, `!budget` and `!error` end the script in that way;
-/// `!rewind` makes it start again, once, and what stands behind `!first` is not run again then.
+/// Commands separated by `;`, words by spaces. `!panic`, `!budget` and `!error` end the script in that way.
 #[derive(Default)]
 pub struct WordEngine;
 
 impl ScriptEngine for WordEngine {
-    fn check(&mut self, _body: &[u8]) -> Result<(), ReplyError> {
+    fn check(&mut self, _: &str, _: &[u8], _: &mut dyn ScriptHost) -> Result<(), ReplyError> {
         Ok(())
     }
 
@@ -45,50 +43,40 @@ impl ScriptEngine for WordEngine {
         body: &[u8],
         _keys: &[&[u8]],
         _argv: &[&[u8]],
-        _budget: ScriptBudget,
+        _instructions_max: u64,
         host: &mut dyn ScriptHost,
     ) -> Result<Reply<'static>, ScriptFailure> {
         let mut last = Reply::Nil;
-        let mut rewound = false;
+
         let seed = host.seed();
-        'again: loop {
-            for line in body.split(|&byte| byte == b';') {
-                let mut words: Vec<&[u8]> =
-                    line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
-                if words.first() == Some(&&b"!first"[..]) {
-                    words.drain(..if rewound { words.len() } else { 1 });
+
+        for line in body.split(|&byte| byte == b';') {
+            let words: Vec<&[u8]> =
+                line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
+            assert_eq!(host.seed(), seed, "the seed is the same during one run");
+            match words.first().copied() {
+                None => {}
+                Some(b"!panic") => panic!("planted"),
+                Some(b"!budget") => {
+                    return Err(ScriptFailure::BudgetExceeded(ReplyError::fixed("ERR budget")));
                 }
-                assert_eq!(host.seed(), seed, "the seed is the same during one run");
-                match words.first().copied() {
-                    None => {}
-                    Some(b"!panic") => panic!("planted"),
-                    Some(b"!budget") => {
-                        return Err(ScriptFailure::BudgetExceeded(ReplyError::fixed("ERR budget")));
-                    }
-                    Some(b"!error") => {
-                        return Err(ScriptFailure::Error(ReplyError::fixed("ERR planted")));
-                    }
-                    Some(b"!rewind") if rewound => {}
-                    Some(b"!rewind") => {
-                        rewound = true;
-                        host.rewind();
-                        continue 'again;
-                    }
-                    Some(_) => {
-                        last = host.call(&words).map_err(ScriptFailure::BudgetExceeded)?.reply;
-                    }
+                Some(b"!error") => {
+                    return Err(ScriptFailure::Error(ReplyError::fixed("ERR planted")));
+                }
+                Some(_) => {
+                    last = host.call(&words).map_err(ScriptFailure::BudgetExceeded)?.reply;
                 }
             }
-            return Ok(last);
         }
+        Ok(last)
     }
 
     fn load(
         &mut self,
         _code: &[u8],
-        _budget: ScriptBudget,
+        _instructions_max: u64,
         _host: &mut dyn ScriptHost,
-    ) -> Result<Loaded, ReplyError> {
+    ) -> Result<Vec<Function>, ReplyError> {
         Err(ReplyError::fixed("ERR functions need Lua"))
     }
 
@@ -97,7 +85,7 @@ impl ScriptEngine for WordEngine {
         _callee: Callee<'_>,
         _keys: &[&[u8]],
         _argv: &[&[u8]],
-        _budget: ScriptBudget,
+        _instructions_max: u64,
         _host: &mut dyn ScriptHost,
     ) -> Result<Reply<'static>, ScriptFailure> {
         Err(ScriptFailure::Error(ReplyError::fixed("ERR functions need Lua")))

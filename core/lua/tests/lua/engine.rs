@@ -2,52 +2,18 @@
 
 use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
-use steadfast_core::script::{
-    Called, ScriptBudget, ScriptEngine, ScriptFailure, ScriptHost, sha1_hex,
-};
+use steadfast_core::script::{ScriptEngine, ScriptFailure, sha1_hex};
 use steadfast_lua::Engine;
 
-use crate::counter::Counter;
+use crate::host::{Budget, Host, Outcome};
 
-/// Answers a few made-up commands.
-struct Host;
+const BUDGET: Budget = Budget { instructions: 2_000_000, bytes: 8 << 20 };
 
-impl ScriptHost for Host {
-    fn call(&mut self, argv: &[&[u8]]) -> Result<Called, ReplyError> {
-        let reply = match argv {
-            [b"echo", word] => Reply::bulk_owned(*word),
-            [b"int"] => Reply::Int(42),
-            [b"nil"] => Reply::Nil,
-            [b"ok"] => Reply::Ok,
-            [b"list"] => Reply::Array(vec![Reply::Int(1), Reply::Nil, Reply::bulk(b"x")]),
-            _ => Reply::Error(ReplyError::fixed("ERR no such command")),
-        };
-        Ok(Called { reply, instructions: 0 })
-    }
-    fn rewind(&mut self) {}
-    fn seed(&self) -> u64 {
-        7
-    }
+fn run_in(engine: &mut Engine, body: &str) -> Outcome {
+    Host::new(BUDGET).run(engine, body, BUDGET.instructions)
 }
 
-const BUDGET: ScriptBudget =
-    ScriptBudget { instructions_max: 2_000_000, memory_bytes_max: 8 << 20 };
-
-fn run_in(engine: &mut Engine, body: &str) -> Result<Reply<'static>, ScriptFailure> {
-    run_within(engine, body, BUDGET)
-}
-
-fn run_within(
-    engine: &mut Engine,
-    body: &str,
-    budget: ScriptBudget,
-) -> Result<Reply<'static>, ScriptFailure> {
-    let sha = sha1_hex(body.as_bytes());
-    let sha = std::str::from_utf8(&sha).expect("hex");
-    engine.run(sha, body.as_bytes(), &[b"k1", b"k2"], &[b"a1"], budget, &mut Host)
-}
-
-fn run(body: &str) -> Result<Reply<'static>, ScriptFailure> {
+fn run(body: &str) -> Outcome {
     run_in(&mut Engine::new(), body)
 }
 
@@ -120,7 +86,7 @@ fn error_texts() {
     assert!(
         error_of("return ('a'):gsub('a', function() error({}) end)").starts_with("ERR unknown")
     );
-    assert!(!error_of("error(function() end)").contains("0x"), "no address shows");
+    assert!(error_of("error(5)").starts_with("ERR user_script:1: 5 script: "));
 }
 
 /// What a script must not reach is not there.
@@ -135,20 +101,6 @@ fn sandbox() {
     assert_eq!(run("return string.dump == nil"), Ok(Reply::Int(1)));
     assert_eq!(run("return loadstring('\\27Lua') == nil"), Ok(Reply::Int(1)));
     assert_eq!(run("return loadstring('return 5')()"), Ok(Reply::Int(5)));
-    assert!(error_of("return getmetatable('').__index").contains("index"));
-    assert!(error_of("local t = {} t[t] = 1 for k in pairs(t) do end").contains("order"));
-    for thrown in [
-        "{}",
-        "select(2, pcall(string.gsub, 'a', 'a', function() error({}) end))",
-        "select(2, pcall(string.gsub, 'a', 'a', setmetatable({}, {__index = function() error({}) end})))",
-        "select(2, coroutine.resume(coroutine.create(function() error({}) end)))",
-    ] {
-        assert_eq!(
-            run(&format!("return tostring({thrown})")),
-            Ok(Reply::bulk(b"table: 0x0")),
-            "{thrown}"
-        );
-    }
 }
 
 /// Budgets stop every script, and no script can catch that.
@@ -184,9 +136,6 @@ fn hostile_scripts_are_contained() {
     for body in [
         "local function f() return 1 + f() end return f()",
         "return unpack({}, 1, 1e8)",
-        "table.insert({1, 2}, 1766300000000, 3)",
-        "table.insert({1, 2}, 0 / 0, 3)",
-        "table.remove({1, 2}, 2^32 + 1)",
         "return string.format('%99999d', 1)",
         "local t = setmetatable({}, {__index = function(t, k) return t[k] end}) return t.x",
         "return ('x'):gsub('(', '%1')",
@@ -220,7 +169,7 @@ fn outcomes_depend_on_the_script_alone() {
 }
 
 /// Whatever a script did to its libraries, its words and its protocol, the next one finds them as they are in an interpreter that was
-/// made for it alone, and takes as many instructions. A budget that leaves no doubt gets one.
+/// made for it alone, and takes as many instructions.
 #[test]
 fn nothing_of_an_earlier_script_shows() {
     let changes = [
@@ -268,70 +217,108 @@ fn nothing_of_an_earlier_script_shows() {
     ];
     for probe in probes {
         let (mut fresh, mut used) = (Engine::new(), Engine::new());
-        let short = ScriptBudget { instructions_max: 399_999, ..BUDGET };
-        let expected = (run_within(&mut fresh, probe, short), fresh.instructions_used());
+        let expected = (run_in(&mut fresh, probe), fresh.last_run_instructions());
         for change in changes {
             let _ = run_in(&mut used, change); // some of them fail
-            let found = (run_in(&mut used, probe), used.instructions_used());
+            let found = (run_in(&mut used, probe), used.last_run_instructions());
             assert_eq!(found, expected, "{probe}\nafter {change}");
         }
     }
 }
 
-/// How far a script comes with its budgets is the same in every release, for members of several form a cluster.
+/// Replicas of different builds must charge the same. A change of these numbers changes the meaning of existing log entries.
 #[test]
-fn verdicts_stay() {
-    let roomy = ScriptBudget { instructions_max: 2_000_000_000, ..BUDGET };
-    for (body, budget, rounds) in [
-        ("for i = 1, # do local s = {} end", BUDGET, 52_346),
-        ("for i = 1, # do local s = 'a' .. i end", BUDGET, 50_723),
-        ("for i = 1, # do local s = redis.pcall('nosuch') end", BUDGET, 3863),
-        ("local t = {} for i = 1, # do t[i] = 1 end", BUDGET, 439_045),
-        ("local t = {} for i = 1, # do t = {t} end", roomy, 107_078),
+fn costs_are_stable() {
+    let costs = [
+        "return 1",
+        "for i = 1, 1000 do local t = {i} end",
+        "for i = 1, 1000 do local s = 'a' .. i / 3 end",
+        "for i = 1, 1000 do redis.pcall('nope') end",
+        "local t = {} for i = 1, 20000 do t[{}] = ('%5.2f'):format(i):gsub('%d', 'x') end",
+        "return cjson.encode(cmsgpack.unpack(cmsgpack.pack({1, 'a', {x = 0.5}})))",
+    ]
+    .map(|body| {
+        let mut engine = Engine::new();
+        assert!(Host::new(BUDGET).run(&mut engine, body, u64::MAX).is_ok(), "{body}");
+        engine.last_run_instructions()
+    });
+    assert_eq!(costs, [506, 32_455, 138_069, 305_901, 5_292_072, 1056]);
+}
+
+/// Under every memory limit, a script whose code is cached asks the host for the same as one that has to be compiled.
+#[test]
+fn a_cache_hit_is_charged_like_a_miss() {
+    let lines: Vec<String> = (0..3000).map(|line| format!("t[{line}] = 'text {line}' ")).collect();
+    let body = format!("local t = {{}} {} return #t", lines.concat());
+    let mut cached = Engine::new();
+    assert_eq!(run_in(&mut cached, &body), Ok(Reply::Int(2999)));
+    let mut failures = 0;
+    for bytes in (0..2 << 20).step_by(99_999) {
+        let observe = |engine: &mut Engine| {
+            let mut host = Host::new(Budget { bytes, ..BUDGET });
+            (host.run(engine, &body, BUDGET.instructions), engine.last_run_instructions(), host)
+        };
+        let miss = observe(&mut Engine::new());
+        assert_eq!(observe(&mut cached), miss, "with {bytes} bytes");
+        failures += usize::from(miss.0.is_err());
+    }
+    assert!((3..18).contains(&failures), "{failures}");
+}
+
+#[test]
+fn compiling_is_limited() {
+    let usual = "if KEYS[1] == 'a' or KEYS[2] then redis.call('int') end\n".repeat(5000);
+    assert_eq!(Host::new(BUDGET).run(&mut Engine::new(), &usual, u64::MAX), Ok(Reply::Nil));
+    let quadratic = format!("local a return {}a", "a or ".repeat(30_000));
+    assert!(error_of(&quadratic).contains("too many branches"));
+}
+
+#[test]
+fn the_host_can_kill_a_script() {
+    for body in [
+        "while true do pcall(function() while true do end end) end",
+        "return (('a'):rep(3e4)):find(('a*'):rep(20) .. 'b')",
     ] {
-        for (rounds, expected) in [(rounds, true), (rounds + 1, false)] {
-            let body = format!("{} return 1", body.replace('#', &format!("{rounds:07}")));
-            let outcome = run_within(&mut Engine::new(), &body, budget);
-            assert_eq!(outcome == Ok(Reply::Int(1)), expected, "{body}: {outcome:?}");
-        }
+        let mut host = Host { polls_max: Some(5), ..Host::new(BUDGET) };
+        let killed = ScriptFailure::BudgetExceeded(ReplyError::fixed("ERR killed"));
+        assert_eq!(host.run(&mut Engine::new(), body, u64::MAX), Err(killed));
     }
 }
 
-/// What a script did is taken back before it begins again, as one does that uses more than a little. The next time it needn't.
 #[test]
-fn long_scripts_begin_again() {
+fn the_engine_survives_a_panic_of_the_host() {
     let mut engine = Engine::new();
-    for (rest, rewinds) in
-        [("", 0), ("for i = 1, 200000 do end", 1), ("for k in pairs(_G) do end", 1)]
-    {
-        let body = format!("redis.call('incr') {rest} return redis.call('incr')");
-        for rewinds in [rewinds, 0] {
-            let mut host = Counter::default();
-            let sha = rest.len().to_string();
-            let reply = engine.run(&sha, body.as_bytes(), &[], &[], BUDGET, &mut host);
-            assert_eq!(
-                (reply, host.count, host.rewinds),
-                (Ok(Reply::Int(2)), 2, rewinds),
-                "{rest}"
-            );
-        }
-    }
+    let body =
+        "return pcall(string.gsub, 'a', '.', coroutine.wrap(function() redis.call('panic') end))";
+    let panicking = std::panic::AssertUnwindSafe(|| run_in(&mut engine, body));
+    assert!(std::panic::catch_unwind(panicking).is_err());
+    assert_eq!(run_in(&mut engine, "return #KEYS"), Ok(Reply::Int(2)));
 }
 
-/// A script that once had too large an argument for a shared interpreter comes back to one.
 #[test]
-fn a_large_argument_is_forgotten() {
-    let mut engine = Engine::new();
-    let mut rewinds_with = |argument: &[u8]| {
-        let mut host = Counter::default();
-        let reply = engine.run("1", b"return #ARGV[1]", &[], &[argument], BUDGET, &mut host);
-        assert_eq!(reply, Ok(Reply::Int(argument.len() as i64)));
-        host.rewinds
-    };
-    let large = vec![b'x'; 600_000];
-    assert_eq!([rewinds_with(b"small"), rewinds_with(&large), rewinds_with(&large)], [0, 1, 0]);
-    let again = (0..100).filter(|_| rewinds_with(&large) == 1).count();
-    assert_eq!(again, 1, "it was tried again, and not often");
+fn log_lines_reach_the_host() {
+    let mut host = Host::new(BUDGET);
+    let outcome = host.run(&mut Engine::new(), "redis.log(redis.LOG_WARNING, 'a', 1.5)", u64::MAX);
+    assert_eq!((outcome, host.log), (Ok(Reply::Nil), vec![(3, "a 1.5".to_owned())]));
+}
+
+/// The sign of a NaN, and the conversion of a number that is out of range, depend on the processor unless the engine defines them.
+#[test]
+fn numbers_do_not_depend_on_the_processor() {
+    for (expression, expected) in [
+        ("(0/0) .. ' ' .. -(0/0)", "nan nan"),
+        ("('%f %g'):format(0/0, -(0/0))", "nan nan"),
+        (
+            "('%d %x %x'):format(1e30, -1, 2^63)",
+            "-9223372036854775808 ffffffffffffffff 8000000000000000",
+        ),
+        ("tostring(struct.pack('>df', 0/0, 0/0) == struct.pack('>df', -(0/0), -(0/0)))", "true"),
+        ("tostring(cmsgpack.pack(0/0) == cmsgpack.pack(-(0/0)))", "true"),
+        ("('abc'):sub(1, 1e30)", ""),
+    ] {
+        let body = format!("return {expression}");
+        assert_eq!(run(&body), Ok(Reply::bulk(expected.as_bytes())), "{expression}");
+    }
 }
 
 /// However many scripts there are, and however long, each answers what it does alone.
@@ -351,6 +338,9 @@ fn many_scripts_take_turns() {
             assert_eq!(reply, Ok(Reply::Int(number as i64)), "round {round}");
         }
     }
+    assert!((1 << 20..5 << 20).contains(&engine.memory_bytes()), "the cache is bounded");
+    engine.forget();
+    assert!(engine.memory_bytes() < 100_000);
 }
 
 /// `string.find` and friends answer as Lua 5.1's own do.

@@ -2,30 +2,29 @@
 
 use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
-use steadfast_core::script::{Callee, ScriptBudget, ScriptEngine, ScriptFailure, sha1_hex};
+use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, sha1_hex};
 use steadfast_lua::Engine;
 
-use crate::counter::Counter;
+use crate::host::{Budget, Host};
 
-const BUDGET: ScriptBudget =
-    ScriptBudget { instructions_max: 4_000_000, memory_bytes_max: 8 << 20 };
+const BUDGET: Budget = Budget { instructions: 4_000_000, bytes: 8 << 20 };
 
 /// What a function answers, what that cost, and what the host saw.
-type Outcome = (Result<Reply<'static>, ScriptFailure>, Option<u64>, i64);
+type Outcome = (Result<Reply<'static>, ScriptFailure>, u64, i64);
 
 fn call(engine: &mut Engine, code: &str, name: &str) -> Outcome {
-    let (sha, mut host) = (sha1_hex(code.as_bytes()), Counter::default());
+    let (sha, mut host) = (sha1_hex(code.as_bytes()), Host::new(BUDGET));
     let sha = std::str::from_utf8(&sha).expect("hex");
     let callee = Callee { name, sha, code: code.as_bytes() };
-    let outcome = engine.call(callee, &[b"k"], &[b"a", b"b"], BUDGET, &mut host);
-    (outcome, engine.instructions_used(), host.count)
+    let outcome = engine.call(callee, &[b"k"], &[b"a", b"b"], BUDGET.instructions, &mut host);
+    (outcome, engine.last_run_instructions(), host.count)
 }
 
 fn load(code: &str) -> Result<Vec<String>, String> {
-    let loaded = Engine::new().load(code.as_bytes(), BUDGET, &mut Counter::default());
+    let loaded = Engine::new().load(code.as_bytes(), BUDGET.instructions, &mut Host::new(BUDGET));
     let name = |function: steadfast_core::functions::Function| function.name;
     let text = |error: ReplyError| String::from_utf8_lossy(error.text()).into_owned();
-    loaded.map(|it| it.functions.into_iter().map(name).collect()).map_err(text)
+    loaded.map(|it| it.into_iter().map(name).collect()).map_err(text)
 }
 
 const LIBRARIES: [&str; 6] = [
@@ -53,9 +52,9 @@ fn nothing_of_an_earlier_call_shows() {
     assert_eq!(call(&mut used, LIBRARIES[2], "f").0, Ok(Reply::Int(3)));
 }
 
-/// One that uses more than a little begins again in an interpreter of its own, which has the last word; others of its library don't.
+/// A function that is stopped does not affect the others of its library.
 #[test]
-fn long_functions_begin_again() {
+fn a_stopped_function_leaves_its_library_usable() {
     let code = "redis.register_function('long', function() redis.call('incr') for i = 1, 300000 do end return redis.call('incr') end) \
                 redis.register_function('short', function() return redis.call('incr') end) \
                 redis.register_function('endless', function() while true do redis.call('incr') end end)";
@@ -92,7 +91,7 @@ fn functions_and_scripts_have_their_own_globals() {
     let mut engine = Engine::new();
     let script = |engine: &mut Engine| {
         let body = b"return {KEYS[1], type(redis.register_function), type(redis.breakpoint), tostring(#ARGV)}";
-        engine.run("1", body, &[b"k"], &[], BUDGET, &mut Counter::default())
+        engine.run("1", body, &[b"k"], &[], BUDGET.instructions, &mut Host::new(BUDGET))
     };
     let before = script(&mut engine);
     let code = "redis.register_function('f', function() return {type(redis.breakpoint), rawget(_G, 'KEYS') == nil} end)";

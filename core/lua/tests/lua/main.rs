@@ -2,8 +2,8 @@
 
 #![allow(unreachable_pub)] // a test binary exports nothing
 
-mod counter;
 mod engine;
 mod functions;
+mod host;
 mod sandbox;
-mod simple;
+mod vulnerabilities;

@@ -1,56 +1,26 @@
 //! Scripts that try to get out, to go on for ever or to take all memory. Whatever they do, two engines agree on the outcome and on the
 //! instructions that it took, in bounded time, and nothing panics.
 
-use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
-use steadfast_core::script::{
-    Called, ScriptBudget, ScriptEngine, ScriptFailure, ScriptHost, sha1_hex,
-};
+use steadfast_core::script::{ScriptEngine, ScriptFailure};
 use steadfast_lua::Engine;
 
-/// Answers with what it was asked for, as often as it was asked.
-struct Host;
+use crate::host::{Budget, Host, OUT_OF_MEMORY, Outcome};
 
-impl ScriptHost for Host {
-    fn call(&mut self, argv: &[&[u8]]) -> Result<Called, ReplyError> {
-        let (reply, instructions) = match argv {
-            [b"fail"] => (Reply::Error(ReplyError::fixed("ERR on purpose")), 0),
-            [b"full"] => return Err(ReplyError::fixed("ERR the host is full")),
-            [b"work"] => (Reply::Ok, 100_000),
-            [b"many", count] => {
-                let count = String::from_utf8_lossy(count).parse().expect("it is a number");
-                (Reply::Array(vec![Reply::bulk(b"an element"); count]), 0)
-            }
-            _ => (Reply::Int(argv.len() as i64), 0),
-        };
-        Ok(Called { reply, instructions })
-    }
-    fn rewind(&mut self) {}
-    fn seed(&self) -> u64 {
-        7
-    }
-}
+const BUDGET: Budget = Budget { instructions: 8_000_000, bytes: 16 << 20 };
+/// Enough instructions for memory to run out first.
+const LONG: Budget = Budget { instructions: 200_000_000, ..BUDGET };
 
-const BUDGET: ScriptBudget =
-    ScriptBudget { instructions_max: 3_000_000, memory_bytes_max: 16 << 20 };
-/// Where it is memory that is to run out first.
-const LONG: ScriptBudget = ScriptBudget { instructions_max: 200_000_000, ..BUDGET };
-
-type Outcome = Result<Reply<'static>, ScriptFailure>;
-
-fn run_in(engine: &mut Engine, body: &str, budget: ScriptBudget) -> (Outcome, Option<u64>) {
-    let sha = sha1_hex(body.as_bytes());
-    let sha = std::str::from_utf8(&sha).expect("hex");
-    let outcome = engine.run(sha, body.as_bytes(), &[b"k"], &[], budget, &mut Host);
-    (outcome, engine.instructions_used())
+fn run_in(engine: &mut Engine, body: &str, budget: Budget) -> (Outcome, u64) {
+    (Host::new(budget).run(engine, body, budget.instructions), engine.last_run_instructions())
 }
 
 /// The outcome, which is the same in a fresh engine, and in one that ran other things before.
-fn run(body: &str) -> Outcome {
+pub fn run(body: &str) -> Outcome {
     run_with(body, BUDGET)
 }
 
-fn run_with(body: &str, budget: ScriptBudget) -> Outcome {
+fn run_with(body: &str, budget: Budget) -> Outcome {
     let fresh = run_in(&mut Engine::new(), body, budget);
     let mut used = Engine::new();
     let other = "local t = {} for i = 1, 1000 do t[i] = {i .. 'x'} end error(t)";
@@ -60,7 +30,7 @@ fn run_with(body: &str, budget: ScriptBudget) -> Outcome {
 }
 
 /// The text of the error that ends a script, or that it answers.
-fn error_of(body: &str) -> String {
+pub fn error_of(body: &str) -> String {
     let error = match run(body) {
         Err(ScriptFailure::Error(error)) | Ok(Reply::Error(error)) => error,
         other => panic!("{body}: {other:?}"),
@@ -68,7 +38,7 @@ fn error_of(body: &str) -> String {
     String::from_utf8_lossy(error.text()).into_owned()
 }
 
-fn budget_error_of(body: &str, budget: ScriptBudget) -> String {
+fn budget_error_of(body: &str, budget: Budget) -> String {
     match run_with(body, budget) {
         Err(ScriptFailure::BudgetExceeded(error)) => {
             String::from_utf8_lossy(error.text()).into_owned()
@@ -91,7 +61,7 @@ fn no_bytecode() {
     }
 }
 
-/// What scripts share by name can't be changed, and its metatables can't be had.
+/// What scripts share by name can't be changed, nor can its metatables.
 #[test]
 fn shared_tables_stay() {
     let libraries = [
@@ -118,13 +88,12 @@ fn shared_tables_stay() {
             let body = body.replace('@', library);
             assert!(error_of(&body).contains("Attempt to modify a readonly table"), "{body}");
         }
-        assert_eq!(run(&format!("return getmetatable({library}) == nil")), Ok(Reply::Int(1)));
     }
     for body in [
         "getmetatable('').__index = {}",
         "getmetatable('').x = 1",
         "setmetatable('', {})",
-        "return getmetatable('').__index.len",
+        "getmetatable(_G).__index = nil",
         "string.gsub = nil",
         "return debug.sethook()",
         "return newproxy(true)",
@@ -167,9 +136,15 @@ fn instructions_run_out() {
         "return (('a'):rep(30)):find(('a?'):rep(30) .. ('a'):rep(30) .. 'b')",
         "local t = {} for i = 1, 20 do t = {t, t} end return cjson.encode(t)",
         "local t = {} for i = 1, 15 do t = {t, t, t, t} end return cmsgpack.pack(t)",
+        "local a = ('a'):rep(1e6) local b = a .. 'b' for i = 1, 1000 do local less = a < b end",
+        "local a = ('0'):rep(1e6) for i = 1, 1000 do local sum = a + 1 end",
+        "local t = {} for i = 1, 1e5 do t[i] = i end for i = 1, 1e5 do t[i] = nil end for i = 1, 1000 do next(t) end",
+        "local function f(...) for i = 1, 5000 do select('#', ...) end end f(unpack({}, 1, 7000))",
+        "for i = 1, 10 do loadstring('local a return ' .. ('a or '):rep(2000) .. 'a') end",
+        "local t = {} for i = 1, 1e4 do t[struct.unpack('<d', struct.pack('<II', 2^30 - i, 2^30 + i))] = 1 end",
         "while os.clock() < 1 do end",
-        "for i = 1, 31 do redis.call('work') end",
-        "for i = 1, 31 do pcall(redis.pcall, 'work') end",
+        "for i = 1, 81 do redis.call('work') end",
+        "for i = 1, 81 do pcall(redis.pcall, 'work') end",
         "while true do loadstring('return ' .. ('1 + '):rep(1000) .. '1') end",
     ] {
         let text = budget_error_of(body, BUDGET);
@@ -185,7 +160,9 @@ fn memory_runs_out() {
         "local t = {} while true do pcall(function() t[#t + 1] = ('x'):rep(100000) .. #t end) end",
         "local s = 'x' while true do s = s .. s end",
         "local s = ('x'):rep(1e6) return (s:gsub('x', s))",
-        "local s = ('x'):rep(1e6) local t = {} for i = 1, 100 do t[i] = s end return redis.call(unpack(t))",
+        "local s = ('x'):rep(1e6) local t = {} for i = 1, 100 do t[i] = s end redis.log(0, unpack(t))",
+        "local t = {} while true do t[#t + 1] = cjson.new() end",
+        "local function f(...) return 1 + f(1, ...) end return f(unpack({}, 1, 7000))",
         "local s = ('x'):rep(1e6) local t = {} for i = 1, 100 do t[i] = s end return t",
         "local s = ('x'):rep(1e6) local t = {} for i = 1, 100 do t[i] = s end return cjson.encode(t)",
         "local s = ('x'):rep(1e6) local t = {} for i = 1, 100 do t[i] = s end return cmsgpack.pack(unpack(t))",
@@ -195,7 +172,7 @@ fn memory_runs_out() {
         "return table.concat(setmetatable({}, {}), 'x', 1, 0) .. ('x'):rep(20e6)",
     ] {
         let text = budget_error_of(body, LONG);
-        assert!(text.contains("budget of memory"), "{body}: {text}");
+        assert!(text == OUT_OF_MEMORY, "{body}: {text}");
     }
 }
 
@@ -276,31 +253,52 @@ fn references_run_out() {
     }
 }
 
-/// Nothing that an address decides shows: not in texts, nor in what follows an order.
+/// Objects are numbered, so their texts and their order as keys are the same in every engine. `run` compares two engines.
 #[test]
-fn addresses_stay_inside() {
+fn no_address_is_visible() {
+    let objects = "local t, keys = {}, {} for i = 1, 40 do keys[i] = i % 2 == 0 and {} or function() end t[keys[i]] = i end";
     for body in [
-        "return tostring({}) .. tostring(print_me or function() end) .. tostring(coroutine.create(function() end))",
-        "error({})",
-        "error(function() end)",
-        "error(setmetatable({}, {__tostring = function() return 'mine' end}))",
-        "return tostring(setmetatable({}, {__tostring = function() return 'mine' end}))",
-        "local t = {} for i = 1, 20 do t[{}] = i end return {map = t}",
-        "local t = {} for i = 1, 20 do t[{}] = i end return {set = t}",
-        "local t = {} for i = 1, 20 do t[{}] = i end return cjson.encode(t)",
-        "local t = {} for i = 1, 20 do t[{}] = i end return cmsgpack.pack(t)",
-        "local t = {} for i = 1, 20 do t[{}] = i end table.foreach(t, function(k, v) return v end)",
-        "local t = {} for i = 1, 20 do t[{}] = i end for k, v in next, t do return v end",
-        "return {pcall(error, {}), collectgarbage('count'), gcinfo()}",
-        "return pcall(string.rep)",
-        "return select(2, pcall(table.concat, {{}}))",
-        "return tostring(setmetatable({}, {__metatable = {__tostring = true}}))",
-        "return _G[{}]",
-        "return select(2, pcall(function() return _G[function() end] end))",
+        "return tostring({}) .. tostring(type) .. tostring(coroutine.create(function() end))",
+        "return {map = t}",
+        "return cmsgpack.pack(t)",
+        "local order = {} for _, i in pairs(t) do order[#order + 1] = i end return order",
+        "for i = 1, 20 do t['name' .. i] = i end for i = 1, 40 do t[keys[i]] = nil end return cjson.encode(t)",
+        "return {collectgarbage('count') * 1024, gcinfo()}",
+        // A new object must not be mistaken for a collected key, whose address it may have.
+        "for i = 1, 2000 do local k = {} t[k] = 1 t[k] = nil end collectgarbage() \
+         for i = 1, 2000 do assert(not pcall(next, t, {})) end return 1",
     ] {
-        let shown = format!("{:?}", run(body));
-        let address = shown.find("0x").filter(|at| !shown[*at..].starts_with("0x0"));
-        assert!(address.is_none(), "{body}: {shown}");
-        assert!(!shown.contains("prelude"), "{body}: {shown}");
+        assert!(run(&format!("{objects} {body}")).is_ok(), "{body}");
     }
+    assert_eq!(run("return tostring({}) ~= tostring({})"), Ok(Reply::Int(1)));
+}
+
+/// Weak entries disappear when they are collected, and a loop may remove keys while collections happen.
+#[test]
+fn collection_follows_the_lua_manual() {
+    let count =
+        "local function count(t) local n = 0 for _ in pairs(t) do n = n + 1 end return n end";
+    for (body, expected) in [
+        (
+            "local t = setmetatable({}, {__mode = 'k'}) for i = 1, 9 do t[{}] = i end t[t] = 1 collectgarbage() return count(t)",
+            1,
+        ),
+        (
+            "local t = setmetatable({}, {__mode = 'v'}) for i = 1, 9 do t['k' .. i] = {} end t.s = 's' collectgarbage() return count(t)",
+            1,
+        ),
+        (
+            "local t, n = {}, 0 for i = 1, 99 do t[{}] = i t['k' .. i] = i end for k in pairs(t) do t[k] = nil collectgarbage() n = n + 1 end return n",
+            198,
+        ),
+    ] {
+        assert_eq!(run(&format!("{count} {body}")), Ok(Reply::Int(expected)), "{body}");
+    }
+}
+
+/// Stock Lua hashes only a sample of a long string, so strings that differ elsewhere collide.
+#[test]
+fn similar_long_strings_cost_linear_time() {
+    let body = "local pad, t = ('x'):rep(500), {} for i = 1, 10000 do t[i] = 'id' .. 100000 + i .. pad end return #t";
+    assert_eq!(run(body), Ok(Reply::Int(10_000)));
 }

@@ -1,13 +1,9 @@
 //! The library `cmsgpack`: Lua values as MessagePack and back, as lua-cmsgpack 0.4 has it in Redis.
 
-use std::rc::Rc;
-
-use mlua::{Lua, MultiValue, Table, Value};
-
-use crate::arguments::{Arguments, as_number, bad_argument, complaint, define, type_name};
-use crate::convert::{is_object, truncate};
-use crate::meter::{Meter, Output, VALUE_INSTRUCTIONS};
-use crate::numbers::is_equal;
+use crate::arguments::{Result, bad_argument, error, one};
+use crate::meter::{Output, VALUE_INSTRUCTIONS};
+use crate::numbers::{canonical, is_equal, truncate};
+use crate::vm::{Arguments, Error, Lua, Results, Table, Value};
 
 /// Nesting that is written; deeper tables become nil.
 const PACKED_DEPTH_MAX: usize = 16;
@@ -16,91 +12,74 @@ const DEPTH_MAX: usize = 3999;
 /// Values that one call answers, likewise.
 const RESULTS_MAX: usize = 7999;
 
-/// The library as a table.
-pub(crate) fn library(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    table.raw_set("_NAME", "cmsgpack")?;
-    table.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
-    table.raw_set("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo")?;
-    table.raw_set("_DESCRIPTION", "MessagePack C implementation for Lua")?;
-    define(lua, meter, &table, "pack", pack)?;
-    define(lua, meter, &table, "unpack", |words| unpack(words, 0, 0))?;
-    define(lua, meter, &table, "unpack_one", |words| unpack(words, 1, words.integer_or(2, 0)?))?;
-    define(lua, meter, &table, "unpack_limit", |words| {
-        unpack(words, words.integer(2)?, words.integer_or(3, 0)?)
-    })?;
-    Ok(table)
+pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
+    let table = lua.table(0);
+    lua.define(
+        table,
+        &[
+            ("pack", pack),
+            ("unpack", |it| unpack(it, 0, 0)),
+            ("unpack_one", |it| unpack(it, 1, it.integer_or(2, 0)?)),
+            ("unpack_limit", |it| unpack(it, it.integer(2)?, it.integer_or(3, 0)?)),
+        ],
+    );
+    lua.set_field(table, "_NAME", lua.string("cmsgpack"));
+    lua.set_field(table, "_VERSION", lua.string("lua-cmsgpack 0.4.0"));
+    lua.set_field(table, "_COPYRIGHT", lua.string("Copyright (C) 2012, Salvatore Sanfilippo"));
+    lua.set_field(table, "_DESCRIPTION", lua.string("MessagePack C implementation for Lua"));
+    table
 }
 
-fn pack(words: Arguments<'_>) -> mlua::Result<MultiValue> {
-    if words.count() == 0 {
+fn pack(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    if arguments.count() == 0 {
         return Err(bad_argument(0, "MessagePack pack needs input."));
     }
-    let mut out = Output::new(words.meter);
-    for value in words.iter() {
-        write(&mut out, value, 0)?;
-    }
-    Ok(MultiValue::from_iter([Value::String(words.lua.create_string(out.bytes())?)]))
+    let mut out = Output::new(arguments.lua.meter());
+    arguments.iter().for_each(|value| write(&mut out, value, 0));
+    one(arguments.lua.string(out.bytes()))
 }
 
-fn write(out: &mut Output<'_>, value: &Value, depth: usize) -> mlua::Result<()> {
-    out.meter().use_up(VALUE_INSTRUCTIONS)?;
+fn write(out: &mut Output<'_>, value: Value<'_>, depth: usize) {
+    out.meter().charge(VALUE_INSTRUCTIONS);
     match value {
         Value::String(text) => {
-            let text = text.as_bytes();
-            head(out, text.len(), (0xA0, 31), &[0xD9, 0xDA, 0xDB])?;
-            out.extend(&text)
+            match text.bytes().len() {
+                length @ 32..=0xFF => out.extend(&[0xD9, length as u8]),
+                length => write_length(out, length, (0xA0, 31), 0xDA),
+            }
+            out.extend(text.bytes());
         }
-        Value::Boolean(flag) => out.push(0xC2 + u8::from(*flag)),
+        Value::Boolean(flag) => out.push(0xC2 + u8::from(flag)),
+        Value::Number(number) => write_number(out, number),
         Value::Table(table) if depth < PACKED_DEPTH_MAX => write_table(out, table, depth),
-        other => match as_number(other) {
-            Some(number) => write_number(out, number),
-            None => out.push(0xC0),
-        },
+        _ => out.push(0xC0),
     }
 }
 
-/// The length of something: in the first byte if it is small, else behind it in 1, 2 or 4 bytes (without the first of these if
-/// only two kinds are known).
-fn head(
-    out: &mut Output<'_>,
-    length: usize,
-    (small, small_max): (u8, usize),
-    kinds: &[u8],
-) -> mlua::Result<()> {
-    let (one, two, four) = match kinds {
-        [one, two, four] => (Some(*one), *two, *four),
-        [two, four] => (None, *two, *four),
-        _ => unreachable!("there are two or three kinds"),
-    };
+/// Writes a small length into the type byte `small`. A larger one follows the type byte `large` in 2 bytes, or the next type in 4.
+fn write_length(out: &mut Output<'_>, length: usize, (small, small_max): (u8, usize), large: u8) {
     if length <= small_max {
-        return out.push(small | length as u8);
-    }
-    match (one, length) {
-        (Some(one), 0..=0xFF) => out.extend(&[one, length as u8]),
-        (_, 0..=0xFFFF) => {
-            out.push(two)?;
-            out.extend(&(length as u16).to_be_bytes())
-        }
-        _ => {
-            out.push(four)?;
-            out.extend(&(length as u32).to_be_bytes())
-        }
+        out.push(small | length as u8);
+    } else if let Ok(length) = u16::try_from(length) {
+        out.push(large);
+        out.extend(&length.to_be_bytes());
+    } else {
+        out.push(large + 1);
+        out.extend(&(length as u32).to_be_bytes());
     }
 }
 
-fn write_number(out: &mut Output<'_>, number: f64) -> mlua::Result<()> {
+fn write_number(out: &mut Output<'_>, number: f64) {
     let integer = truncate(number);
     if number.is_infinite() || !is_equal(integer as f64, number) {
         let single = number as f32;
         if is_equal(f64::from(single), number) {
-            out.push(0xCA)?;
+            out.push(0xCA);
             return out.extend(&single.to_bits().to_be_bytes());
         }
-        out.push(0xCB)?;
-        return out.extend(&number.to_bits().to_be_bytes());
+        out.push(0xCB);
+        return out.extend(&canonical(number).to_bits().to_be_bytes());
     }
-    let bytes = integer.to_be_bytes();
     let (kind, length) = match integer {
         -32..=127 => return out.push(integer as u8),
         128..=0xFF => (0xCC, 1),
@@ -112,52 +91,37 @@ fn write_number(out: &mut Output<'_>, number: f64) -> mlua::Result<()> {
         -0x8000_0000..-0x8000 => (0xD2, 4),
         _ => (0xD3, 8),
     };
-    out.push(kind)?;
-    out.extend(bytes.get(8 - length..).unwrap_or_default())
+    out.push(kind);
+    out.extend(&integer.to_be_bytes()[8 - length..]);
 }
 
-fn write_table(out: &mut Output<'_>, table: &Table, depth: usize) -> mlua::Result<()> {
+fn write_table(out: &mut Output<'_>, table: Table<'_>, depth: usize) {
     let (mut count, mut max, mut is_array) = (0_usize, 0.0_f64, true);
-    for pair in table.pairs::<Value, Value>() {
-        let (key, _) = pair?;
-        out.meter().use_up(1)?;
+    for (key, _) in table.entries() {
         count += 1;
-        match as_number(&key) {
-            Some(index) if index > 0.0 && is_equal(f64::from(index as i32), index) => {
+        match key {
+            Value::Number(index) if index > 0.0 && is_equal(f64::from(index as i32), index) => {
                 max = max.max(index);
             }
             _ => is_array = false,
         }
-        if is_object(&key) {
-            let kind = type_name(Some(&key));
-            return Err(complaint(format!(
-                "a {kind} as a key can't be packed: the order of such keys differs between replicas"
-            )));
-        }
     }
     if is_array && is_equal(max, count as f64) {
-        head(out, count, (0x90, 15), &[0xDC, 0xDD])?;
-        for at in 1..=count {
-            let value: Value = table.raw_get(at)?;
-            write(out, &value, depth + 1)?;
-        }
-        return Ok(());
+        write_length(out, count, (0x90, 15), 0xDC);
+        return (1..=count).for_each(|index| write(out, table.at(index), depth + 1));
     }
-    head(out, count, (0x80, 15), &[0xDE, 0xDF])?;
-    for pair in table.pairs::<Value, Value>() {
-        let (key, value) = pair?;
-        write(out, &key, depth + 1)?;
-        write(out, &value, depth + 1)?;
+    write_length(out, count, (0x80, 15), 0xDE);
+    for (key, value) in table.entries() {
+        write(out, key, depth + 1);
+        write(out, value, depth + 1);
     }
-    Ok(())
 }
 
-fn unpack(words: Arguments<'_>, limit: i64, offset: i64) -> mlua::Result<MultiValue> {
-    let text = words.string(1)?;
-    let text = text.as_bytes();
+fn unpack(arguments: Arguments<'_>, limit: i64, offset: i64) -> Result<Results<'_>> {
+    let text = arguments.string(1)?;
     let length = text.len();
     if offset < 0 || limit < 0 {
-        return Err(complaint(format!(
+        return Err(error(format!(
             "Invalid request to unpack with offset of {} and limit of {length}.",
             offset as i32
         )));
@@ -165,15 +129,15 @@ fn unpack(words: Arguments<'_>, limit: i64, offset: i64) -> mlua::Result<MultiVa
     let left = usize::try_from(offset).ok().and_then(|offset| text.get(offset..));
     let left = left.ok_or_else(|| {
         let offset = offset as i32;
-        complaint(format!("Start offset {offset} greater than input length {length}."))
+        error(format!("Start offset {offset} greater than input length {length}."))
     })?;
     let all = limit == 0 && offset == 0;
     let limit = if all { i64::from(i32::MAX) } else { limit };
-    let mut reader = Reader { left, lua: words.lua, meter: words.meter };
-    let mut values: Vec<Value> = Vec::new();
+    let mut reader = Reader { left, lua: arguments.lua };
+    let mut values = Results::new();
     while !reader.left.is_empty() && (values.len() as i64) < limit {
         if values.len() >= RESULTS_MAX {
-            return Err(complaint(
+            return Err(error(
                 "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)",
             ));
         }
@@ -183,59 +147,59 @@ fn unpack(words: Arguments<'_>, limit: i64, offset: i64) -> mlua::Result<MultiVa
         0 => -1.0,
         left => (length - left) as f64,
     };
-    let next = (!all).then_some(Value::Number(next));
-    Ok(next.into_iter().chain(values).collect())
+    if !all {
+        values.insert(0, Value::Number(next));
+    }
+    Ok(values)
 }
 
 /// A table that is being filled, and the values that it still waits for.
-enum Open {
-    Array { table: Table, next: usize, left: usize },
-    Map { table: Table, key: Option<Value>, left: usize },
+enum Open<'a> {
+    Array { table: Table<'a>, next: usize, left: usize },
+    Map { table: Table<'a>, key: Option<Value<'a>>, left: usize },
 }
 
 /// What begins at a place of the input.
-enum Piece {
-    Value(Value),
+enum Piece<'a> {
+    Value(Value<'a>),
     Array(usize),
     Map(usize),
 }
 
 struct Reader<'a> {
     left: &'a [u8],
-    lua: &'a Lua,
-    meter: &'a Meter,
+    lua: Lua<'a>,
 }
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> mlua::Result<&'a [u8]> {
-        let missing = || complaint("Missing bytes in input.");
+    fn take(&mut self, count: usize) -> Result<&'a [u8]> {
+        let missing = || error("Missing bytes in input.");
         let (taken, left) = self.left.split_at_checked(count).ok_or_else(missing)?;
         self.left = left;
         Ok(taken)
     }
 
     /// An unsigned number of so many bytes.
-    fn number(&mut self, bytes: usize) -> mlua::Result<u64> {
+    fn number(&mut self, bytes: usize) -> Result<u64> {
         let bytes = self.take(bytes)?;
         Ok(bytes.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte)))
     }
 
     /// A signed one.
-    fn signed(&mut self, bytes: usize) -> mlua::Result<Value> {
+    fn signed(&mut self, bytes: usize) -> Result<Value<'a>> {
         let shift = 64 - 8 * bytes as u32;
         let number = (self.number(bytes)? << shift).cast_signed() >> shift;
         Ok(Value::Number(number as f64))
     }
 
-    fn string(&mut self, length: usize) -> mlua::Result<Value> {
+    fn string(&mut self, length: usize) -> Result<Value<'a>> {
         let bytes = self.take(length)?;
-        self.meter.use_up_bytes(length)?;
-        Ok(Value::String(self.lua.create_string(bytes)?))
+        Ok(self.lua.string(bytes))
     }
 
     /// What comes next. The length behind the first byte is looked at whole, so that a cut one is missing bytes.
-    fn piece(&mut self) -> mlua::Result<Piece> {
-        self.meter.use_up(VALUE_INSTRUCTIONS)?;
+    fn piece(&mut self) -> Result<Piece<'a>> {
+        self.lua.meter().charge(VALUE_INSTRUCTIONS);
         let kind = self.take(1)?.first().copied().unwrap_or_default();
         Ok(match kind {
             0xDC => Piece::Array(self.number(2)? as usize),
@@ -248,7 +212,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn simple(&mut self, kind: u8) -> mlua::Result<Value> {
+    fn simple(&mut self, kind: u8) -> Result<Value<'a>> {
         Ok(match kind {
             0x00..=0x7F | 0xE0..=0xFF => Value::Number(f64::from(kind.cast_signed())),
             0xA0..=0xBF => self.string(usize::from(kind & 31))?,
@@ -264,18 +228,18 @@ impl<'a> Reader<'a> {
                 let length = self.number(1 << (kind - 0xD9))? as usize;
                 self.string(length)?
             }
-            _ => return Err(complaint("Bad data format in input.")),
+            _ => return Err(error("Bad data format in input.")),
         })
     }
 
     /// One value, with all that is in it.
-    fn value(&mut self) -> mlua::Result<Value> {
-        let mut open: Vec<Open> = Vec::new();
+    fn value(&mut self) -> Result<Value<'a>> {
+        let mut open: Vec<Open<'a>> = Vec::new();
         loop {
             let mut value = match self.piece()? {
                 Piece::Value(value) => value,
                 Piece::Array(left) => {
-                    open.push(Open::Array { table: self.lua.create_table()?, next: 1, left });
+                    open.push(Open::Array { table: self.lua.table(0), next: 1, left });
                     check_depth(open.len(), "array")?;
                     match closed(&mut open) {
                         Some(value) => value,
@@ -283,7 +247,7 @@ impl<'a> Reader<'a> {
                     }
                 }
                 Piece::Map(left) => {
-                    open.push(Open::Map { table: self.lua.create_table()?, key: None, left });
+                    open.push(Open::Map { table: self.lua.table(0), key: None, left });
                     check_depth(open.len(), "hash")?;
                     match closed(&mut open) {
                         Some(value) => value,
@@ -296,14 +260,14 @@ impl<'a> Reader<'a> {
                 match open.last_mut() {
                     None => return Ok(value),
                     Some(Open::Array { table, next, left }) => {
-                        table.raw_seti(*next, value)?;
+                        self.lua.set_at(*table, *next, value);
                         *next += 1;
                         *left -= 1;
                     }
                     Some(Open::Map { table, key, left }) => match key.take() {
                         None => *key = Some(value),
                         Some(key) => {
-                            table.raw_set(checked_key(key)?, value)?;
+                            self.lua.set(*table, checked_key(key)?, value);
                             *left -= 1;
                         }
                     },
@@ -318,10 +282,10 @@ impl<'a> Reader<'a> {
 }
 
 /// The innermost table, if nothing is missing in it.
-fn closed(open: &mut Vec<Open>) -> Option<Value> {
+fn closed<'a>(open: &mut Vec<Open<'a>>) -> Option<Value<'a>> {
     match open.last()? {
         Open::Array { table, left: 0, .. } | Open::Map { table, left: 0, key: None } => {
-            let table = Value::Table(table.clone());
+            let table = Value::Table(*table);
             open.pop();
             Some(table)
         }
@@ -329,21 +293,19 @@ fn closed(open: &mut Vec<Open>) -> Option<Value> {
     }
 }
 
-fn check_depth(depth: usize, kind: &str) -> mlua::Result<()> {
+fn check_depth(depth: usize, kind: &str) -> Result<()> {
     if depth > DEPTH_MAX {
         let text = format!("stack overflow (in function mp_decode_to_lua_{kind})");
-        return Err(complaint(text));
+        return Err(error(text));
     }
     Ok(())
 }
 
-/// What may be a key. As Lua says it, without a place.
-fn checked_key(key: Value) -> mlua::Result<Value> {
-    match &key {
-        Value::Nil => Err(mlua::Error::RuntimeError("table index is nil".to_owned())),
-        key if as_number(key).is_some_and(f64::is_nan) => {
-            Err(mlua::Error::RuntimeError("table index is NaN".to_owned()))
-        }
+/// Rejects the keys that a table cannot have, with Lua's own messages.
+fn checked_key(key: Value<'_>) -> Result<Value<'_>> {
+    match key {
+        Value::Nil => Err(Error::Plain("table index is nil")),
+        Value::Number(number) if number.is_nan() => Err(Error::Plain("table index is NaN")),
         _ => Ok(key),
     }
 }

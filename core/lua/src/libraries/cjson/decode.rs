@@ -1,40 +1,37 @@
-//! `cjson.decode`: JSON as Lua values. What is open stands in a list, not on the stack of the process.
+//! `cjson.decode`: converts JSON to a Lua value. Open tables are kept in a list, so that deep nesting needs no deep stack.
 
-use mlua::{Lua, MultiValue, Table, Value};
-
-use super::Settings;
-use crate::arguments::{Arguments, bad_argument, complaint, one};
-use crate::meter::{Meter, VALUE_INSTRUCTIONS};
+use crate::arguments::{Result, bad_argument, error, one};
+use crate::context::JsonSettings;
+use crate::meter::{Output, VALUE_INSTRUCTIONS};
 use crate::numbers::read_number;
+use crate::vm::{Arguments, Error, Lua, Results, Table, Value};
 
-/// Nesting that `decode_max_depth` can't raise: each open table is held by one or two of the some 8,000 references that there are.
+/// `decode_max_depth` cannot raise the nesting above this. Redis runs out of Lua stack at a similar depth.
 const DEPTH_MAX: i32 = 3000;
 
-/// `cjson.decode(text)`.
-pub(super) fn decode(words: Arguments<'_>, settings: &Settings) -> mlua::Result<MultiValue> {
-    if words.count() != 1 {
+pub(super) fn decode<'a>(arguments: Arguments<'a>, settings: &JsonSettings) -> Result<Results<'a>> {
+    if arguments.count() != 1 {
         return Err(bad_argument(1, "expected 1 argument"));
     }
-    let text = words.string(1)?;
-    let text = text.as_bytes();
+    let text = arguments.string(1)?;
     if text.len() >= 2 && text.iter().take(2).any(|byte| *byte == 0) {
-        return Err(complaint("JSON parser does not support UTF-16 or UTF-32"));
+        return Err(error("JSON parser does not support UTF-16 or UTF-32"));
     }
-    words.meter.use_up_bytes(text.len())?;
-    let mut parser = Parser { text: &text, at: 0, settings, meter: words.meter };
-    let value = parser.document(words.lua)?;
-    match parser.token()? {
-        (Token::End, _) => Ok(one(value)),
+    arguments.lua.meter().charge(text.len() as u64 / 2);
+    let mut parser = Parser { text, at: 0, settings: *settings, lua: arguments.lua };
+    let value = parser.document()?;
+    match parser.token() {
+        (Token::End, _) => one(value),
         (token, at) => Err(unexpected("the end", &token, at)),
     }
 }
 
-enum Token {
+enum Token<'a> {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    String(Vec<u8>),
+    String(Value<'a>),
     Number(f64),
     Boolean(bool),
     Null,
@@ -44,7 +41,7 @@ enum Token {
     Error(&'static str),
 }
 
-fn unexpected(expected: &str, token: &Token, at: usize) -> mlua::Error {
+fn unexpected(expected: &str, token: &Token<'_>, at: usize) -> Error {
     let found = match token {
         Token::ObjectBegin => "T_OBJ_BEGIN",
         Token::ObjectEnd => "T_OBJ_END",
@@ -59,57 +56,57 @@ fn unexpected(expected: &str, token: &Token, at: usize) -> mlua::Error {
         Token::End => "T_END",
         Token::Error(what) => what,
     };
-    complaint(format!("Expected {expected} but found {found} at character {}", at + 1))
+    error(format!("Expected {expected} but found {found} at character {}", at + 1))
 }
 
 /// A table that is being filled: where the next value goes.
-enum Open {
-    Array(Table, usize),
-    Object(Table, Value),
+enum Open<'a> {
+    Array(Table<'a>, usize),
+    Object(Table<'a>, Value<'a>),
 }
 
 /// What follows a value: the token of the next one, or nothing.
-enum Settled {
-    Next((Token, usize)),
-    Whole(Value),
+enum Settled<'a> {
+    Next((Token<'a>, usize)),
+    Whole(Value<'a>),
 }
 
 struct Parser<'a> {
     text: &'a [u8],
     at: usize,
-    settings: &'a Settings,
-    meter: &'a Meter,
+    settings: JsonSettings,
+    lua: Lua<'a>,
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     /// One value, with all that is in it.
-    fn document(&mut self, lua: &Lua) -> mlua::Result<Value> {
-        let mut open: Vec<Open> = Vec::new();
-        let mut next = self.token()?;
+    fn document(&mut self) -> Result<Value<'a>> {
+        let mut open: Vec<Open<'a>> = Vec::new();
+        let mut next = self.token();
         loop {
             let (token, at) = next;
             let value = match token {
-                Token::String(text) => Value::String(lua.create_string(&text)?),
+                Token::String(text) => text,
                 Token::Number(number) => Value::Number(number),
                 Token::Boolean(flag) => Value::Boolean(flag),
-                Token::Null => Value::NULL,
+                Token::Null => Value::Null,
                 Token::ObjectBegin => {
                     self.descend(open.len())?;
-                    let table = lua.create_table()?;
-                    match self.token()? {
+                    let table = self.lua.table(0);
+                    match self.token() {
                         (Token::ObjectEnd, _) => Value::Table(table),
                         first => {
-                            let key = self.key(lua, first)?;
+                            let key = self.key(first)?;
                             open.push(Open::Object(table, key));
-                            next = self.token()?;
+                            next = self.token();
                             continue;
                         }
                     }
                 }
                 Token::ArrayBegin => {
                     self.descend(open.len())?;
-                    let table = lua.create_table()?;
-                    match self.token()? {
+                    let table = self.lua.table(0);
+                    match self.token() {
                         (Token::ArrayEnd, _) => Value::Table(table),
                         first => {
                             open.push(Open::Array(table, 1));
@@ -120,7 +117,7 @@ impl Parser<'_> {
                 }
                 other => return Err(unexpected("value", &other, at)),
             };
-            next = match self.settle(lua, &mut open, value)? {
+            next = match self.settle(&mut open, value)? {
                 Settled::Whole(value) => return Ok(value),
                 Settled::Next(next) => next,
             };
@@ -128,35 +125,30 @@ impl Parser<'_> {
     }
 
     /// Puts a value where it belongs, and what it closes too.
-    fn settle(
-        &mut self,
-        lua: &Lua,
-        open: &mut Vec<Open>,
-        mut value: Value,
-    ) -> mlua::Result<Settled> {
+    fn settle(&mut self, open: &mut Vec<Open<'a>>, mut value: Value<'a>) -> Result<Settled<'a>> {
         loop {
             match open.pop() {
                 None => return Ok(Settled::Whole(value)),
                 Some(Open::Array(table, index)) => {
-                    table.raw_seti(index, value)?;
-                    match self.token()? {
+                    self.lua.set_at(table, index, value);
+                    match self.token() {
                         (Token::ArrayEnd, _) => value = Value::Table(table),
                         (Token::Comma, _) => {
                             open.push(Open::Array(table, index + 1));
-                            return self.token().map(Settled::Next);
+                            return Ok(Settled::Next(self.token()));
                         }
                         (other, at) => return Err(unexpected("comma or array end", &other, at)),
                     }
                 }
                 Some(Open::Object(table, key)) => {
-                    table.raw_set(key, value)?;
-                    match self.token()? {
+                    self.lua.set(table, key, value);
+                    match self.token() {
                         (Token::ObjectEnd, _) => value = Value::Table(table),
                         (Token::Comma, _) => {
-                            let first = self.token()?;
-                            let key = self.key(lua, first)?;
+                            let first = self.token();
+                            let key = self.key(first)?;
                             open.push(Open::Object(table, key));
-                            return self.token().map(Settled::Next);
+                            return Ok(Settled::Next(self.token()));
                         }
                         (other, at) => return Err(unexpected("comma or object end", &other, at)),
                     }
@@ -165,23 +157,23 @@ impl Parser<'_> {
         }
     }
 
-    fn descend(&self, depth: usize) -> mlua::Result<()> {
+    fn descend(&self, depth: usize) -> Result<()> {
         let depth = depth + 1;
-        if depth > self.settings.decode_depth_max.get().min(DEPTH_MAX) as usize {
+        if depth > self.settings.decode_depth_max.min(DEPTH_MAX) as usize {
             let at = self.at;
             let text = format!("Found too many nested data structures ({depth}) at character {at}");
-            return Err(complaint(text));
+            return Err(error(text));
         }
         Ok(())
     }
 
     /// A key and its colon.
-    fn key(&mut self, lua: &Lua, (token, at): (Token, usize)) -> mlua::Result<Value> {
-        let Token::String(text) = token else {
+    fn key(&mut self, (token, at): (Token<'a>, usize)) -> Result<Value<'a>> {
+        let Token::String(key) = token else {
             return Err(unexpected("object key string", &token, at));
         };
-        let key = Value::String(lua.create_string(&text)?);
-        match self.token()? {
+
+        match self.token() {
             (Token::Colon, _) => Ok(key),
             (other, at) => Err(unexpected("colon", &other, at)),
         }
@@ -193,8 +185,8 @@ impl Parser<'_> {
     }
 
     /// The next token, and where it stands.
-    fn token(&mut self) -> mlua::Result<(Token, usize)> {
-        self.meter.use_up(VALUE_INSTRUCTIONS / 2)?;
+    fn token(&mut self) -> (Token<'a>, usize) {
+        self.lua.meter().charge(VALUE_INSTRUCTIONS / 2);
         while matches!(self.byte(self.at), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
         }
@@ -208,54 +200,53 @@ impl Parser<'_> {
             b']' => (Token::ArrayEnd, 1),
             b',' => (Token::Comma, 1),
             b':' => (Token::Colon, 1),
-            b'"' => return Ok(self.string(at)),
+            b'"' => return self.string(at),
             b'-' | b'0'..=b'9' => {
-                if !self.settings.decode_invalid.get() && is_invalid_number(rest) {
+                if !self.settings.decode_invalid && is_invalid_number(rest) {
                     (Token::Error("invalid number"), 0)
                 } else {
-                    number(rest)
+                    self.number(rest)
                 }
             }
             b'f' | b'i' | b'I' | b'n' | b'N' | b't' | b'+' => self.word(rest),
             _ => (Token::Error("invalid token"), 0),
         };
         self.at += length;
-        Ok((token, at))
+        (token, at)
     }
 
-    fn word(&self, rest: &[u8]) -> (Token, usize) {
+    fn word(&self, rest: &[u8]) -> (Token<'a>, usize) {
         if rest.starts_with(b"true") {
             (Token::Boolean(true), 4)
         } else if rest.starts_with(b"false") {
             (Token::Boolean(false), 5)
         } else if rest.starts_with(b"null") {
             (Token::Null, 4)
-        } else if self.settings.decode_invalid.get() && is_invalid_number(rest) {
-            number(rest)
+        } else if self.settings.decode_invalid && is_invalid_number(rest) {
+            self.number(rest)
         } else {
             (Token::Error("invalid token"), 0)
         }
     }
 
     /// A string, its quote at `at`. An error in it stands at its own place.
-    fn string(&mut self, at: usize) -> (Token, usize) {
-        let mut text = Vec::new();
+    fn string(&mut self, at: usize) -> (Token<'a>, usize) {
+        let mut text = Output::new(self.lua.meter());
         self.at += 1;
-        loop {
+        let last = loop {
             let plain = self.text.get(self.at..).unwrap_or_default();
             let end = plain.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0));
             let plain = plain.get(..end.unwrap_or(plain.len())).unwrap_or_default();
-            text.extend_from_slice(plain);
             self.at += plain.len();
             match self.byte(self.at) {
-                b'"' => break,
+                b'"' => break plain,
                 0 => return (Token::Error("unexpected end of string"), self.at),
-                _ => {}
+                _ => text.extend(plain),
             }
             let escaped = match self.byte(self.at + 1) {
                 b'u' => match unicode(self.text.get(self.at..).unwrap_or_default()) {
                     Some((character, length)) => {
-                        text.extend_from_slice(character.as_slice());
+                        text.extend(character.encode_utf8(&mut [0; 4]).as_bytes());
                         self.at += length;
                         continue;
                     }
@@ -271,16 +262,20 @@ impl Parser<'_> {
             };
             text.push(escaped);
             self.at += 2;
-        }
+        };
         self.at += 1;
-        (Token::String(text), at)
+        if text.len() == 0 {
+            return (Token::String(self.lua.string(last)), at);
+        }
+        text.extend(last);
+        (Token::String(self.lua.string(text.bytes())), at)
     }
-}
 
-fn number(rest: &[u8]) -> (Token, usize) {
-    match read_number(rest) {
-        Some((number, length)) => (Token::Number(number), length),
-        None => (Token::Error("invalid number"), 0),
+    fn number(&self, rest: &[u8]) -> (Token<'a>, usize) {
+        match read_number(rest, self.lua.meter()) {
+            Some((number, length)) => (Token::Number(number), length),
+            None => (Token::Error("invalid number"), 0),
+        }
     }
 }
 
@@ -297,8 +292,8 @@ fn is_invalid_number(text: &[u8]) -> bool {
     named(b"inf") || named(b"nan")
 }
 
-/// The UTF-8 bytes of an escape like `\u00e4`, or of a pair of them, and the bytes that it takes.
-fn unicode(text: &[u8]) -> Option<(Vec<u8>, usize)> {
+/// The character of an escape like `\u00e4`, or of a pair of them, and the bytes that it takes.
+fn unicode(text: &[u8]) -> Option<(char, usize)> {
     let unit = |from: usize| -> Option<u32> {
         let digits = text.get(from..from + 6)?.strip_prefix(b"\\u")?;
         digits.iter().try_fold(0, |sum, digit| Some(sum << 4 | char::from(*digit).to_digit(16)?))
@@ -311,6 +306,5 @@ fn unicode(text: &[u8]) -> Option<(Vec<u8>, usize)> {
         }
         code => (code, 6),
     };
-    let character = char::from_u32(code)?;
-    Some((character.encode_utf8(&mut [0; 4]).as_bytes().to_vec(), length))
+    Some((char::from_u32(code)?, length))
 }

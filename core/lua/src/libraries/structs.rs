@@ -1,31 +1,25 @@
 //! The library `struct`: numbers and strings to bytes and back, by a format, as Redis has it.
 
-use std::rc::Rc;
-
-use mlua::{Lua, MultiValue, Table, Value};
-
-use crate::arguments::{Arguments, as_number, bad_argument, complaint, define, one};
-use crate::convert::truncate;
+use crate::arguments::{Result, bad_argument, error, one};
 use crate::meter::{Meter, Output, VALUE_INSTRUCTIONS};
+use crate::numbers::{canonical, truncate};
+use crate::vm::{Arguments, Error, Lua, Results, Table, Value};
 
 const INTEGER_BYTES_MAX: usize = 32;
 const ALIGNMENT_MAX: i32 = 8;
 /// Values that a call may answer: what Lua's stack holds in Redis.
 const RESULTS_MAX: usize = 7997;
 
-/// The library as a table.
-pub(crate) fn library(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    define(lua, meter, &table, "pack", pack)?;
-    define(lua, meter, &table, "unpack", unpack)?;
-    define(lua, meter, &table, "size", size)?;
-    Ok(table)
+pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
+    let table = lua.table(0);
+    lua.define(table, &[("pack", pack), ("unpack", unpack), ("size", size)]);
+    table
 }
 
 /// A format, being read, and what it said so far about order and alignment.
 struct Format<'a> {
     text: &'a [u8],
-    meter: &'a Meter,
+    meter: &'a Meter<'a>,
     is_big_endian: bool,
     align: usize,
 }
@@ -39,26 +33,27 @@ struct Item {
 
 impl<'a> Format<'a> {
     /// As a C string: up to the first zero byte.
-    fn new(text: &'a [u8], meter: &'a Meter) -> Self {
+    fn new(text: &'a [u8], meter: &'a Meter<'a>) -> Self {
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
+        meter.charge(end as u64);
         Self { text: text.get(..end).unwrap_or_default(), meter, is_big_endian: false, align: 1 }
     }
 
-    fn number(&mut self, default: i32) -> mlua::Result<i32> {
+    fn number(&mut self, default: i32) -> Result<i32> {
         let mut number: Option<i32> = None;
         while let Some((digit @ b'0'..=b'9', rest)) = self.text.split_first() {
             let longer = number.unwrap_or(0).checked_mul(10);
             let longer = longer.and_then(|longer| longer.checked_add(i32::from(digit - b'0')));
-            number = Some(longer.ok_or_else(|| complaint("integral size overflow"))?);
+            number = Some(longer.ok_or_else(|| error("integral size overflow"))?);
             self.text = rest;
         }
         Ok(number.unwrap_or(default))
     }
 
     /// The next option, for something that stands at `position`.
-    fn next(&mut self, position: usize) -> mlua::Result<Option<Item>> {
+    fn next(&mut self, position: usize) -> Result<Option<Item>> {
         let Some((&option, rest)) = self.text.split_first() else { return Ok(None) };
-        self.meter.use_up(VALUE_INSTRUCTIONS)?;
+        self.meter.charge(VALUE_INSTRUCTIONS);
         self.text = rest;
         let size = match option {
             b'B' | b'b' | b'x' => 1,
@@ -69,7 +64,7 @@ impl<'a> Format<'a> {
             b'i' | b'I' => {
                 let size = self.number(4)? as usize;
                 if size > INTEGER_BYTES_MAX {
-                    return Err(complaint(format!(
+                    return Err(error(format!(
                         "integral size {size} is larger than limit of {INTEGER_BYTES_MAX}"
                     )));
                 }
@@ -87,7 +82,7 @@ impl<'a> Format<'a> {
     }
 
     /// What an option that stands for no bytes says.
-    fn control(&mut self, option: u8) -> mlua::Result<()> {
+    fn control(&mut self, option: u8) -> Result<()> {
         match option {
             b' ' => {}
             b'>' => self.is_big_endian = true,
@@ -95,7 +90,7 @@ impl<'a> Format<'a> {
             b'!' => {
                 let align = self.number(ALIGNMENT_MAX)?;
                 if align <= 0 || align & (align - 1) != 0 {
-                    return Err(complaint(format!("alignment {align} is not a power of 2")));
+                    return Err(error(format!("alignment {align} is not a power of 2")));
                 }
                 self.align = align as usize;
             }
@@ -116,57 +111,58 @@ impl<'a> Format<'a> {
     }
 }
 
-fn pack(words: Arguments<'_>) -> mlua::Result<MultiValue> {
-    let text = words.string(1)?;
-    let text = text.as_bytes();
+fn pack(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    let text = arguments.string(1)?;
     let (mut format, mut out, mut at) =
-        (Format::new(&text, words.meter), Output::new(words.meter), 1);
+        (Format::new(text, arguments.lua.meter()), Output::new(arguments.lua.meter()), 1);
     while let Some(Item { option, size, padding }) = format.next(out.len())? {
-        out.extend(&[0; ALIGNMENT_MAX as usize * 4][..padding.min(32)])?;
+        out.extend(&[0; ALIGNMENT_MAX as usize * 4][..padding.min(32)]);
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
                 at += 1;
-                let bytes = integer_bytes(present(words, at, words.number(at))?);
+                let bytes = integer_bytes(present(arguments, at, arguments.number(at))?);
                 let mut bytes: Vec<u8> = bytes.into_iter().chain([0; 24]).take(size).collect();
                 if format.is_big_endian {
                     bytes.reverse();
                 }
-                out.extend(&bytes)?;
+                out.extend(&bytes);
             }
-            b'x' => out.push(0)?,
+            b'x' => out.push(0),
             b'f' => {
                 at += 1;
-                let number = present(words, at, words.number(at))? as f32;
-                out.extend(&format.ordered(number.to_bits().to_le_bytes()))?;
+                let number = present(arguments, at, arguments.number(at))?;
+                let number =
+                    if number.is_nan() { f32::from_bits(0x7FC0_0000) } else { number as f32 };
+                out.extend(&format.ordered(number.to_bits().to_le_bytes()));
             }
             b'd' => {
                 at += 1;
-                let number = present(words, at, words.number(at))?;
-                out.extend(&format.ordered(number.to_bits().to_le_bytes()))?;
+                let number = canonical(present(arguments, at, arguments.number(at))?);
+                out.extend(&format.ordered(number.to_bits().to_le_bytes()));
             }
             b'c' | b's' => {
                 at += 1;
-                let string = present(words, at, words.string(at))?;
-                let string = string.as_bytes();
-                let taken = if size == 0 { Some(&*string) } else { string.get(..size) };
-                out.extend(taken.ok_or_else(|| bad_argument(at + 1, "string too short"))?)?;
+                let string = present(arguments, at, arguments.string(at))?;
+
+                let taken = if size == 0 { Some(string) } else { string.get(..size) };
+                out.extend(taken.ok_or_else(|| bad_argument(at + 1, "string too short"))?);
                 if option == b's' {
-                    out.push(0)?;
+                    out.push(0);
                 }
             }
             _ => format.control(option)?,
         }
     }
-    Ok(one(Value::String(words.lua.create_string(out.bytes())?)))
+    one(arguments.lua.string(out.bytes()))
 }
 
 /// What is missing counts as a nil here.
-fn present<T>(words: Arguments<'_>, at: usize, read: mlua::Result<T>) -> mlua::Result<T> {
-    read.map_err(|error| {
-        if at <= words.count() {
-            return error;
+fn present<T>(arguments: Arguments<'_>, at: usize, read: Result<T>) -> Result<T> {
+    read.map_err(|error| match error {
+        Error::Argument(_, text) if at > arguments.count() => {
+            bad_argument(at, text.replace("no value", "nil"))
         }
-        bad_argument(at, error.to_string().replace("no value", "nil"))
+        other => other,
     })
 }
 
@@ -192,23 +188,23 @@ fn integer_of(bytes: &[u8], is_big_endian: bool, is_signed: bool) -> f64 {
     (if sum & mask == 0 { sum } else { sum | mask }).cast_signed() as f64
 }
 
-fn unpack(words: Arguments<'_>) -> mlua::Result<MultiValue> {
-    let (text, data) = (words.string(1)?, words.string(2)?);
-    let (text, data) = (text.as_bytes(), data.as_bytes());
-    let start = words.integer_or(3, 1)?;
+fn unpack(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    let (text, data) = (arguments.string(1)?, arguments.string(2)?);
+
+    let start = arguments.integer_or(3, 1)?;
     if start == 0 {
         return Err(bad_argument(3, "offset must be 1 or greater"));
     }
     let too_short = || bad_argument(2, "data string too short");
     let mut position = usize::try_from(start - 1).map_err(|_| too_short())?;
-    let mut format = Format::new(&text, words.meter);
-    let mut results: Vec<Value> = Vec::new();
+    let mut format = Format::new(text, arguments.lua.meter());
+    let mut results = Results::new();
     while let Some(Item { option, mut size, padding }) = format.next(position)? {
         position += padding;
         let take = |size| data.get(position..).and_then(|rest| rest.get(..size));
         let bytes = take(size).ok_or_else(too_short)?;
         if results.len() >= RESULTS_MAX {
-            return Err(complaint("stack overflow (too many results)"));
+            return Err(error("stack overflow (too many results)"));
         }
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
@@ -229,19 +225,19 @@ fn unpack(words: Arguments<'_>) -> mlua::Result<MultiValue> {
             }
             b'c' => {
                 if size == 0 {
-                    size = said_size(words.lua, results.pop())?;
+                    size = said_size(arguments.lua, results.pop())?;
                 }
                 let bytes = take(size).ok_or_else(too_short)?;
-                words.meter.use_up_bytes(size)?;
-                results.push(Value::String(words.lua.create_string(bytes)?));
+
+                results.push(arguments.lua.string(bytes));
             }
             b's' => {
                 let rest = data.get(position..).unwrap_or_default();
                 let end = rest.iter().position(|byte| *byte == 0);
-                words.meter.use_up_bytes(end.unwrap_or(rest.len()))?;
-                let end = end.ok_or_else(|| complaint("unfinished string in data"))?;
+                arguments.lua.meter().charge(end.unwrap_or(rest.len()) as u64 / 4);
+                let end = end.ok_or_else(|| error("unfinished string in data"))?;
                 let string = rest.get(..end).unwrap_or_default();
-                results.push(Value::String(words.lua.create_string(string)?));
+                results.push(arguments.lua.string(string));
                 size = end + 1;
             }
             _ => format.control(option)?,
@@ -249,23 +245,19 @@ fn unpack(words: Arguments<'_>) -> mlua::Result<MultiValue> {
         position += size;
     }
     results.push(Value::Number((position + 1) as f64));
-    Ok(results.into_iter().collect())
+    Ok(results)
 }
 
 /// The size of a `c0`: the value before it.
-fn said_size(lua: &Lua, value: Option<Value>) -> mlua::Result<usize> {
-    let number = value.and_then(|value| match &value {
-        Value::String(_) => lua.coerce_number(value).ok().flatten(),
-        value => as_number(value),
-    });
-    let number = number.ok_or_else(|| complaint("format 'c0' needs a previous size"))?;
+fn said_size<'a>(lua: Lua<'a>, value: Option<Value<'a>>) -> Result<usize> {
+    let number = value.and_then(|value| lua.to_number(value));
+    let number = number.ok_or_else(|| error("format 'c0' needs a previous size"))?;
     Ok(u64::from_le_bytes(integer_bytes(number)) as usize)
 }
 
-fn size(words: Arguments<'_>) -> mlua::Result<MultiValue> {
-    let text = words.string(1)?;
-    let text = text.as_bytes();
-    let (mut format, mut position) = (Format::new(&text, words.meter), 0_usize);
+fn size(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    let text = arguments.string(1)?;
+    let (mut format, mut position) = (Format::new(text, arguments.lua.meter()), 0_usize);
     while let Some(Item { option, size, padding }) = format.next(position)? {
         match option {
             b's' => return Err(bad_argument(1, "option 's' has no fixed size")),
@@ -275,5 +267,5 @@ fn size(words: Arguments<'_>) -> mlua::Result<MultiValue> {
         }
         position = position.wrapping_add(padding).wrapping_add(size);
     }
-    Ok(one(Value::Number(position as f64)))
+    one(Value::Number(position as f64))
 }

@@ -1,0 +1,146 @@
+//! Builds the Lua 5.1.5 sources of the `lua-src` crate, with the patches below, as part of `src/vm/lua.c`.
+//!
+//! The names that begin with `sf_` are defined in that file. `docs/decisions/2026-12-26-one-lua-engine.md` explains the design.
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, fs};
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// A file, a text that occurs in it exactly once, and its replacement, in which `@` stands for that text.
+type Patch = (&'static str, &'static str, &'static str);
+
+const PATCHES: &[Patch] = &[
+    // Objects are numbered as they are created, and a table hashes the number instead of the address.
+    ("lobject.h", "} GCheader;", "lu_byte used_by_types[2]; unsigned int id; @"),
+    ("lstate.h", "} global_State;", "struct global_State *parent; unsigned int last_id; @"),
+    ("lstate.c", "g->mainthread = L;", "@ g->parent = NULL; g->last_id = 0;"),
+    ("lgc.c", "o->gch.tt = tt;", "@ o->gch.id = ++g->last_id;"),
+    ("ltable.c", "hashpointer(t, gcvalue(key))", "hashmod(t, gcvalue(key)->gch.id)"),
+    // A removed key must not keep the address of a freed object, because `next` would mistake a new object for it. The key now stays
+    // alive, unless it is weak. A collected weak key is replaced by a value that no script can create.
+    ("lgc.c", "static void removeentry (Node *n) {", "static void unused_removeentry (Node *n) {"),
+    (
+        "lgc.c",
+        "removeentry(n);  /* remove empty entries */",
+        "{ if (!weakkey) markvalue(g, gkey(n)); }",
+    ),
+    ("lgc.c", "!ttisnil(gval(n)) &&  /* non-empty entry? */", ""),
+    (
+        "lgc.c",
+        "removeentry(n);  /* remove entry from table */",
+        "if (iscleared(key2tval(n), 1)) setpvalue(key2tval(n), (void *)1);",
+    ),
+    // Every byte of a string is hashed, and a string may already exist in a frozen state.
+    ("lstring.c", "for (l1=l; l1>=step; l1-=step)", "if (0)"),
+    (
+        "lstring.c",
+        "for (o = G(L)->strt.hash[",
+        "h = sf_hash(str, l); if ((o = sf_find_frozen(G(L), str, l, h))) return rawgco2ts(o); @",
+    ),
+    ("lstring.c", "ts->tsv.len == l &&", "ts->tsv.hash == h && @"),
+    // Frozen tables are read-only. Every write passes through one of these four places.
+    ("ltable.c", "const TValue *p = luaH_get(t, key);", "sf_check_writable(L, t); @"),
+    ("ltable.c", "const TValue *p = luaH_getnum(t, key);", "sf_check_writable(L, t); @"),
+    ("ltable.c", "const TValue *p = luaH_getstr(t, key);", "sf_check_writable(L, t); @"),
+    ("lapi.c", "hvalue(obj)->metatable = mt;", "sf_check_writable(L, hvalue(obj)); @"),
+    // The pattern matcher repeats by `goto` and by recursion, not by loops. It also needs a limit on its depth.
+    (
+        "lstrlib.c",
+        "match (MatchState *ms, const char *s, const char *p) {",
+        "match_unchecked (MatchState *ms, const char *s, const char *p) {",
+    ),
+    ("lstrlib.c", "init: /*", "init: sf_charge(1); /*"),
+    ("lstrlib.c", "} MatchState;", "int depth; @"),
+    ("lstrlib.c", "const char *s1=s+init;", "@ ms.depth = 0;"),
+    ("lstrlib.c", "const char *src;", "@ ms.depth = 0;"),
+    ("lstrlib.c", "ms.src_init = src;", "@ ms.depth = 0;"),
+    // Converting a number that is out of range gives different results on different processors.
+    ("lstrlib.c", "(int)luaL_checknumber(L, arg)", "sf_to_int(luaL_checknumber(L, arg))"),
+    ("lstrlib.c", "(LUA_INTFRM_T)luaL_checknumber(L, arg)", "sf_to_long(luaL_checknumber(L, arg))"),
+    (
+        "lstrlib.c",
+        "(unsigned LUA_INTFRM_T)luaL_checknumber(L, arg)",
+        "sf_to_unsigned(luaL_checknumber(L, arg))",
+    ),
+    // CVE-2025-49844: the collector could free the name of a chunk while the parser used it.
+    (
+        "lparser.c",
+        "luaX_setinput(L, &lexstate, z, luaS_new(L, name));",
+        "setsvalue2s(L, L->top, luaS_new(L, name)); incr_top(L); luaX_setinput(L, &lexstate, z, rawtsvalue(L->top - 1));",
+    ),
+    ("lparser.c", "return funcstate.f;", "L->top--; @"),
+    // CVE-2025-46819: the level of a long bracket could overflow.
+    (
+        "llex.c",
+        "count++;",
+        "if (++count > SF_BRACKET_LEVEL_MAX) luaX_lexerror(ls, \"long string delimiter too long\", 0);",
+    ),
+];
+
+/// Set in the child process that [`find_sources`] starts.
+const PROBE: &str = "STEADFAST_LUA_PROBE";
+
+fn main() -> Result<()> {
+    if let Some(directory) = env::var_os(PROBE) {
+        lua_src::Build::new()
+            .out_dir(directory)
+            .opt_level("0")
+            .debug(false)
+            .try_build(lua_src::Lua51)?;
+        return Ok(());
+    }
+    println!("cargo::rerun-if-changed=src/vm/lua.c");
+    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
+    let patched = out.join("patched");
+    fs::create_dir_all(&patched)?;
+    for entry in fs::read_dir(find_sources(&out.join("probe"))?)? {
+        let entry = entry?;
+        fs::write(patched.join(entry.file_name()), fs::read(entry.path())?)?;
+    }
+    PATCHES.iter().try_for_each(|patch| apply(patch, &patched))?;
+    cc::Build::new()
+        .file("src/vm/lua.c")
+        .include(&patched)
+        .opt_level(2)
+        .warnings(false)
+        .flag("-fexceptions") // a script is stopped by unwinding
+        .flag("-fwrapv") // Lua's range checks assume that signed integers wrap (CVE-2025-46817)
+        .flag("-ffp-contract=off") // a fused multiply-add rounds differently
+        .flag("-fno-strict-aliasing") // `id` lies in the padding of each object type
+        .try_compile("steadfast_lua")?;
+    Ok(())
+}
+
+/// Returns the directory of the Lua sources. `lua-src` compiles them but does not say where they are, so this function has it compile
+/// them once with `-MMD`, and reads the path from the dependency file that the compiler writes.
+fn find_sources(scratch: &Path) -> Result<PathBuf> {
+    let mut probe = Command::new(env::current_exe()?);
+    probe.env(PROBE, scratch).env("CFLAGS", env::var("CFLAGS").unwrap_or_default() + " -MMD");
+    if !probe.stdout(Stdio::null()).status()?.success() {
+        return Err("cannot compile Lua; install a C compiler".into());
+    }
+    for entry in fs::read_dir(scratch.join("lib"))? {
+        let path = entry?.path();
+        if path.to_string_lossy().ends_with("lzio.d") {
+            let rule = fs::read_to_string(path)?.replace("\\\n", "").replace("\\ ", "\0");
+            let source = rule.split_whitespace().find_map(|word| word.strip_suffix("lzio.c"));
+            let directory = source.ok_or("the dependency file does not name lzio.c")?;
+            fs::remove_dir_all(scratch)?;
+            return Ok(directory.replace('\0', " ").into());
+        }
+    }
+    Err("the C compiler wrote no dependency file; use GCC or Clang".into())
+}
+
+fn apply((file, old, new): &Patch, directory: &Path) -> Result<()> {
+    let path = directory.join(file);
+    let text = fs::read_to_string(&path)?;
+    let count = text.matches(old).count();
+    if count != 1 {
+        return Err(format!("cannot patch {file}: `{old}` occurs {count} times").into());
+    }
+    Ok(fs::write(path, text.replace(old, &new.replace('@', old)))?)
+}

@@ -1,0 +1,184 @@
+//! Compiles source text into frozen states, and caches them.
+//!
+//! Replicas cache different scripts, so a hit must be indistinguishable from a miss. Compiling starts from the same sandbox each time,
+//! which makes its cost and its memory a function of the text. A hit charges the recorded amounts.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use steadfast_core::error::ReplyError;
+use steadfast_core::script::{Called, INSTRUCTIONS_PER_SECOND, ScriptFailure, ScriptHost};
+
+use crate::arguments::quoted;
+use crate::context::Context;
+use crate::sandbox::{self, Kind};
+use crate::vm::{self, Frozen, Value};
+
+/// The limit on compiling one text. It is independent of `script-instructions-max`, which may change while the text is cached.
+const INSTRUCTIONS_MAX: u64 = INSTRUCTIONS_PER_SECOND;
+/// Bytes of compiled code that the cache keeps.
+const CACHE_BYTES_MAX: usize = 4 << 20;
+
+const TOO_COMPLEX: ReplyError = ReplyError::fixed(
+    "ERR the script is too long to be compiled, or has too many branches; nothing was run. Divide it into several",
+);
+
+/// Compiled code.
+pub(crate) struct Compiled {
+    /// A child of the sandbox whose script is the code.
+    pub(crate) state: Frozen,
+    /// The size of `state`.
+    pub(crate) bytes: usize,
+    /// What compiling has cost.
+    pub(crate) instructions: u64,
+    /// The most memory that compiling has reserved.
+    peak_bytes: usize,
+}
+
+/// A failure to compile, and the instructions to charge for it.
+pub(crate) type Failed = (ScriptFailure, u64);
+
+/// The compiler for one kind of source text.
+pub(crate) struct Compiler {
+    kind: Kind,
+    /// Built on first use, with its size in bytes.
+    sandbox: Option<(Rc<Frozen>, usize)>,
+    /// By SHA-1, with the value of `uses` at the last use.
+    cache: BTreeMap<Box<str>, (Rc<Compiled>, u64)>,
+    cache_bytes: usize,
+    uses: u64,
+}
+
+impl Compiler {
+    pub(crate) const fn new(kind: Kind) -> Self {
+        Self { kind, sandbox: None, cache: BTreeMap::new(), cache_bytes: 0, uses: 0 }
+    }
+
+    /// The size of the sandbox and the cache.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.cache_bytes + self.sandbox.as_ref().map_or(0, |(_, bytes)| *bytes)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.cache.clear();
+        self.cache_bytes = 0;
+    }
+
+    /// Returns the compiled form of `text`, whose SHA-1 is `sha`, from the cache if possible.
+    pub(crate) fn get(
+        &mut self,
+        sha: &str,
+        text: &[u8],
+        host: &mut dyn ScriptHost,
+    ) -> Result<Rc<Compiled>, Failed> {
+        self.uses += 1;
+        if let Some((compiled, last_use)) = self.cache.get_mut(sha) {
+            *last_use = self.uses;
+            if compiled.peak_bytes > 0 {
+                let mut host = CompilerHost::new(host);
+                host.reserve(compiled.peak_bytes).map_err(|error| stopped(error, text))?;
+                host.release(compiled.peak_bytes);
+            }
+            return Ok(Rc::clone(compiled));
+        }
+        let compiled = Rc::new(self.compile(text, host)?);
+        if compiled.bytes <= CACHE_BYTES_MAX {
+            self.cache_bytes += compiled.bytes;
+            self.cache.insert(sha.into(), (Rc::clone(&compiled), self.uses));
+            self.evict();
+        }
+        Ok(compiled)
+    }
+
+    fn evict(&mut self) {
+        while self.cache_bytes > CACHE_BYTES_MAX {
+            let oldest = self.cache.iter().min_by_key(|(_, (_, last_use))| *last_use);
+            let sha = oldest.expect("the bytes belong to entries").0.clone();
+            self.cache_bytes -= self.cache.remove(&sha).map_or(0, |(compiled, _)| compiled.bytes);
+        }
+    }
+
+    /// Compiles `text` without using the cache.
+    pub(crate) fn compile(
+        &mut self,
+        text: &[u8],
+        host: &mut dyn ScriptHost,
+    ) -> Result<Compiled, Failed> {
+        let kind = self.kind;
+        let (sandbox, _) = self.sandbox.get_or_insert_with(|| {
+            let (sandbox, bytes) = sandbox::build(kind);
+            (Rc::new(sandbox), bytes)
+        });
+        let mut host = CompilerHost::new(host);
+        let context = Context::new(&mut host, INSTRUCTIONS_MAX);
+        let outcome = context.meter.contain(|| {
+            vm::freeze(Some(sandbox), &context, |state| {
+                state.compile(text, kind.chunk_name()).map_err(|it| syntax_error(kind, it))
+            })
+        });
+        let (instructions, bytes) = (context.meter.instructions(), context.meter.used_bytes());
+        drop(context);
+        match outcome {
+            Ok(Ok(state)) => Ok(Compiled { state, bytes, instructions, peak_bytes: host.peak }),
+            Ok(Err(error)) => Err((ScriptFailure::Error(error), instructions)),
+            Err(_) if instructions > INSTRUCTIONS_MAX => {
+                Err((ScriptFailure::Error(TOO_COMPLEX), instructions))
+            }
+            Err(error) => Err(stopped(error, text)),
+        }
+    }
+}
+
+/// The failure for a lack of memory. A hit cannot know how far a miss would have come, so both are charged by the length of the text.
+fn stopped(error: ReplyError, text: &[u8]) -> Failed {
+    (ScriptFailure::BudgetExceeded(error), INSTRUCTIONS_MAX.min(16 * text.len() as u64))
+}
+
+fn syntax_error(kind: Kind, message: Value<'_>) -> ReplyError {
+    let message = if let Value::String(text) = message { text.bytes() } else { &[] };
+    let what = match kind {
+        Kind::Script => "script (new function)",
+        Kind::Library => "function",
+    };
+    ReplyError::made(format!("ERR Error compiling {what}: {}", quoted(message)))
+}
+
+/// The host while compiling. It hides the available memory, which would influence garbage collection, and records the peak.
+struct CompilerHost<'h> {
+    host: &'h mut dyn ScriptHost,
+    reserved: usize,
+    peak: usize,
+}
+
+impl<'h> CompilerHost<'h> {
+    fn new(host: &'h mut dyn ScriptHost) -> Self {
+        Self { host, reserved: 0, peak: 0 }
+    }
+}
+
+impl ScriptHost for CompilerHost<'_> {
+    fn call(&mut self, _: &[&[u8]]) -> Result<Called, ReplyError> {
+        unreachable!("no script runs while it is compiled")
+    }
+
+    fn seed(&self) -> u64 {
+        0
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), ReplyError> {
+        // The amount that is missing decides how many keys are evicted. It is always one byte, for a hit as for a miss.
+        self.host.reserve(bytes.min(self.host.available_bytes().saturating_add(1)))?;
+        self.reserved += bytes;
+        self.peak = self.peak.max(self.reserved);
+        Ok(())
+    }
+
+    fn release(&mut self, bytes: usize) {
+        self.reserved -= bytes;
+        self.host.release(bytes);
+    }
+
+    fn poll(&mut self) -> Result<(), ReplyError> {
+        self.host.poll()
+    }
+}

@@ -1,0 +1,87 @@
+//! Replaces the functions of `math` whose results differ between C libraries, and the random number generator.
+
+use crate::arguments::{Result, bad_argument, error, nothing, one};
+use crate::numbers::{MATH_INSTRUCTIONS, binary_exponent};
+use crate::vm::{Arguments, Lua, Results, Table, Value};
+
+pub(super) fn install<'a>(lua: Lua<'a>, math: Table<'a>) {
+    lua.define(
+        math,
+        &[
+            ("acos", |it| unary(it, libm::acos)),
+            ("asin", |it| unary(it, libm::asin)),
+            ("atan", |it| unary(it, libm::atan)),
+            ("atan2", |it| binary(it, libm::atan2)),
+            ("cos", |it| periodic(it, libm::cos)),
+            ("cosh", |it| unary(it, libm::cosh)),
+            ("exp", |it| unary(it, libm::exp)),
+            ("fmod", remainder),
+            ("log", |it| unary(it, libm::log)),
+            ("log10", |it| unary(it, libm::log10)),
+            ("mod", remainder),
+            ("pow", |it| binary(it, libm::pow)),
+            ("random", random),
+            ("randomseed", random_seed),
+            ("sin", |it| periodic(it, libm::sin)),
+            ("sinh", |it| unary(it, libm::sinh)),
+            ("tan", |it| periodic(it, libm::tan)),
+            ("tanh", |it| unary(it, libm::tanh)),
+        ],
+    );
+}
+
+fn unary(arguments: Arguments<'_>, function: fn(f64) -> f64) -> Result<Results<'_>> {
+    arguments.lua.meter().charge(MATH_INSTRUCTIONS);
+    one(Value::Number(function(arguments.number(1)?)))
+}
+
+/// Reducing a large angle takes extended precision.
+fn periodic(arguments: Arguments<'_>, function: fn(f64) -> f64) -> Result<Results<'_>> {
+    if arguments.number(1)?.abs() > 1e6 {
+        arguments.lua.meter().charge(4 * MATH_INSTRUCTIONS);
+    }
+    unary(arguments, function)
+}
+
+fn binary(arguments: Arguments<'_>, function: fn(f64, f64) -> f64) -> Result<Results<'_>> {
+    arguments.lua.meter().charge(MATH_INSTRUCTIONS);
+    one(Value::Number(function(arguments.number(1)?, arguments.number(2)?)))
+}
+
+/// The time of `fmod` grows with the difference of the exponents.
+fn remainder(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    let difference = binary_exponent(arguments.number(1)?) - binary_exponent(arguments.number(2)?);
+    arguments.lua.meter().charge(difference.max(0) as u64 / 8);
+    binary(arguments, libm::fmod)
+}
+
+/// The state of POSIX `srand48`.
+const fn seeded(seed: u64) -> u64 {
+    ((seed & 0xFFFF_FFFF) << 16) | 0x330E
+}
+
+/// Uses the generator of POSIX `lrand48`, as Redis does. The seed comes from the log entry.
+fn random(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    let context = arguments.lua.context;
+    let state = context.random.get();
+    let state = state.unwrap_or_else(|| seeded(context.meter.with_host(|host| host.seed())));
+    let state = state.wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB) & ((1 << 48) - 1);
+    context.random.set(Some(state));
+    let unit = f64::from((state >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
+    let (low, high) = match arguments.count() {
+        0 => return one(Value::Number(unit)),
+        1 => (1, arguments.integer(1)? as i32),
+        2 => (arguments.integer(1)? as i32, arguments.integer(2)? as i32),
+        _ => return Err(error("wrong number of arguments")),
+    };
+    if low > high {
+        return Err(bad_argument(arguments.count(), "interval is empty"));
+    }
+    let (low, high) = (f64::from(low), f64::from(high));
+    one(Value::Number((unit * (high - low + 1.0)).floor() + low))
+}
+
+fn random_seed(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    arguments.lua.context.random.set(Some(seeded(arguments.integer(1)? as u64)));
+    nothing()
+}

@@ -1,0 +1,58 @@
+//! The library functions that are written in Rust: those that Redis adds to Lua, and those of Lua's own that would not be deterministic.
+
+mod bit;
+mod cjson;
+mod cmsgpack;
+pub(crate) mod functions;
+mod math;
+pub(crate) mod redis;
+mod structs;
+
+use steadfast_core::script::INSTRUCTIONS_PER_SECOND;
+
+use crate::arguments::{Result, one};
+use crate::vm::{Arguments, Lua, Results, Table, Value};
+
+/// Adds all libraries except `redis` to `globals`, which holds Lua's standard libraries.
+pub(crate) fn install<'a>(lua: Lua<'a>, globals: Table<'a>) {
+    let standard = |name| match lua.field(globals, name) {
+        Value::Table(library) => library,
+        _ => unreachable!("the state has Lua's standard libraries"),
+    };
+    lua.set_field(standard("string"), "dump", Value::Nil);
+    math::install(lua, standard("math"));
+    lua.define(globals, &[("collectgarbage", collect_garbage)]);
+    let libraries = [
+        ("bit", bit::library(lua)),
+        ("cjson", cjson::library(lua, 0)),
+        ("cmsgpack", cmsgpack::library(lua)),
+        ("os", lua.table_with("clock", lua.function(clock, Value::Nil))),
+        ("struct", structs::library(lua)),
+    ];
+    for (name, library) in libraries {
+        lua.set_field(globals, name, Value::Table(library));
+    }
+}
+
+/// `os.clock` counts instructions, because time differs between replicas.
+fn clock(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    one(Value::Number(arguments.lua.instructions() as f64 / INSTRUCTIONS_PER_SECOND as f64))
+}
+
+/// `collectgarbage`. Every collection is a full one, and the options that tune the collector have no effect.
+fn collect_garbage(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    const OPTIONS: [&str; 7] =
+        ["collect", "step", "count", "stop", "restart", "setpause", "setstepmul"];
+    let option = if arguments.is_nil(1) { 0 } else { arguments.option(1, &OPTIONS)? };
+    arguments.integer_or(2, 0)?;
+    let meter = arguments.lua.meter();
+    if matches!(OPTIONS[option], "collect" | "step") {
+        meter.request_collection();
+    }
+    one(match OPTIONS[option] {
+        "step" => Value::Boolean(true),
+        "count" => Value::Number(meter.used_bytes() as f64 / 1024.0),
+        "setpause" | "setstepmul" => Value::Number(200.0), // Lua's default for both
+        _ => Value::Number(0.0),
+    })
+}

@@ -1,0 +1,239 @@
+//! The library `redis`. See <https://redis.io/docs/latest/develop/programmability/lua-api/>.
+
+use smallvec::SmallVec;
+use steadfast_core::commands::{FAMILIES, GATEWAY_COMMANDS, is_container_of, lookup};
+use steadfast_core::error::ReplyError;
+use steadfast_core::reply::Reply;
+use steadfast_core::script::sha1_hex;
+
+use crate::arguments::{Result, nothing, one};
+use crate::convert;
+use crate::meter::{Meter, Output, VALUE_INSTRUCTIONS};
+use crate::numbers::print_argument;
+use crate::vm::{Arguments, Error, Lua, Results, Str, Table, Value};
+
+/// The fixed cost of a command, in instructions. An error reply costs as much again.
+const COMMAND_INSTRUCTIONS: u64 = 100;
+/// The cost of searching all commands for a name, and of writing a log line.
+const SLOW_CALL_INSTRUCTIONS: u64 = 1000;
+
+/// The words of a command. They borrow from the Lua state.
+type Command<'a> = SmallVec<[&'a [u8]; 8]>;
+
+/// The part of the library that is also available while a library of functions is loaded.
+pub(super) fn common(lua: Lua<'_>) -> Table<'_> {
+    let redis = lua.table_with("REDIS_VERSION", lua.string("7.4.1"));
+    lua.set_field(redis, "REDIS_VERSION_NUM", Value::Number(f64::from(0x0007_0401)));
+    for (level, name) in (0..).zip(["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"]) {
+        lua.set_field(redis, name, Value::Number(f64::from(level)));
+    }
+    lua.define(redis, &[("log", log)]);
+    redis
+}
+
+/// The library as scripts and functions see it.
+pub(crate) fn library(lua: Lua<'_>) -> Table<'_> {
+    let redis = common(lua);
+    let modes = [
+        ("REPL_NONE", 0),
+        ("REPL_AOF", 1),
+        ("REPL_SLAVE", 2),
+        ("REPL_REPLICA", 2),
+        ("REPL_ALL", 3),
+    ];
+    for (name, flags) in modes {
+        lua.set_field(redis, name, Value::Number(f64::from(flags)));
+    }
+    lua.define(
+        redis,
+        &[
+            ("call", call),
+            ("pcall", protected_call),
+            ("acl_check_cmd", acl_check_cmd),
+            ("sha1hex", sha1hex),
+            ("error_reply", error_reply),
+            ("status_reply", status_reply),
+            ("setresp", setresp),
+            ("set_repl", set_repl),
+        ],
+    );
+    redis
+}
+
+/// Adds the functions that only `EVAL` scripts have. They have no effect here.
+pub(crate) fn add_script_functions<'a>(lua: Lua<'a>, redis: Table<'a>) {
+    lua.define(
+        redis,
+        &[
+            ("replicate_commands", |_| one(Value::Boolean(true))),
+            ("breakpoint", |_| one(Value::Boolean(false))),
+            ("debug", |_| nothing()),
+        ],
+    );
+}
+
+pub(super) const fn reply_error(text: &'static str) -> Error {
+    Error::Reply(ReplyError::fixed(text))
+}
+
+fn command(arguments: Arguments<'_>) -> std::result::Result<Command<'_>, ReplyError> {
+    let (lua, meter) = (arguments.lua, arguments.lua.meter());
+    meter.charge(COMMAND_INSTRUCTIONS + arguments.count() as u64 * VALUE_INSTRUCTIONS);
+    if arguments.count() == 0 {
+        let text = "ERR Please specify at least one argument for this redis lib call";
+        return Err(ReplyError::fixed(text));
+    }
+    let mut command = Command::new();
+    for argument in arguments.iter() {
+        let word = match argument {
+            Value::String(text) => text.bytes(),
+            Value::Number(number) => lua.intern(&print_argument(number, meter)).bytes(),
+            _ => {
+                let text = "ERR Lua redis lib command arguments must be strings or integers";
+                return Err(ReplyError::fixed(text));
+            }
+        };
+        meter.charge_bytes(word.len());
+        command.push(word);
+    }
+    Ok(command)
+}
+
+fn execute(arguments: Arguments<'_>) -> Reply<'static> {
+    let meter = arguments.lua.meter();
+    let command = match command(arguments) {
+        Ok(command) => command,
+        Err(error) => return Reply::Error(error),
+    };
+    let called = meter.with_host(|host| host.call(&command));
+    let called = called.unwrap_or_else(|error| Meter::stop(error));
+    let is_error = matches!(called.reply, Reply::Error(_));
+    meter.charge(called.instructions + u64::from(is_error) * COMMAND_INSTRUCTIONS);
+    meter.plan_collection();
+    called.reply
+}
+
+fn call(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    match execute(arguments) {
+        Reply::Error(error) => Err(Error::Reply(error)),
+        reply => one(convert::to_lua(arguments.lua, reply)),
+    }
+}
+
+fn protected_call(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    one(convert::to_lua(arguments.lua, execute(arguments)))
+}
+
+fn acl_check_cmd(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    let (command, meter) = (command(arguments).map_err(Error::Reply)?, arguments.lua.meter());
+    meter.charge(SLOW_CALL_INSTRUCTIONS);
+    if !is_known(&command) {
+        return Err(reply_error("ERR Invalid command passed to redis.acl_check_cmd()"));
+    }
+    one(Value::Boolean(meter.with_host(|host| host.may_call(&command))))
+}
+
+/// Whether the command exists, even if scripts cannot call it.
+fn is_known(command: &[&[u8]]) -> bool {
+    /// No command has a longer name.
+    const NAME_BYTES_MAX: usize = 64;
+    let [name, rest @ ..] = command else { return false };
+    let mut specs = FAMILIES.iter().flat_map(|family| family.commands);
+    if specs.any(|spec| is_container_of(spec.name, name)) {
+        return rest.first().is_none_or(|subcommand| {
+            subcommand.len() <= NAME_BYTES_MAX
+                && lookup(&[name, &b"|"[..], subcommand].concat()).is_some()
+        });
+    }
+    lookup(name).is_some_and(|spec| !spec.name.contains('|'))
+        || GATEWAY_COMMANDS.iter().any(|other| other.as_bytes().eq_ignore_ascii_case(name))
+}
+
+fn sha1hex(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    if arguments.count() != 1 {
+        return Err(reply_error("ERR wrong number of arguments"));
+    }
+    let text = arguments.string(1).unwrap_or_default();
+    arguments.lua.meter().charge(40 + text.len() as u64 / 4);
+    one(arguments.lua.string(sha1_hex(text)))
+}
+
+/// Returns a table whose field `name` is made from the only argument, which must be a string.
+fn tagged<'a>(
+    arguments: Arguments<'a>,
+    name: &str,
+    make: impl FnOnce(Str<'a>) -> Value<'a>,
+) -> Result<Results<'a>> {
+    let lua = arguments.lua;
+    one(Value::Table(match arguments.get(1) {
+        Some(Value::String(text)) if arguments.count() == 1 => lua.table_with(name, make(text)),
+        _ => lua.table_with("err", lua.string("ERR wrong number or type of arguments")),
+    }))
+}
+
+fn status_reply(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    tagged(arguments, "ok", Value::String)
+}
+
+/// A text of one word has no error code, and gets `ERR`.
+fn error_reply(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    let lua = arguments.lua;
+    tagged(arguments, "err", |text| {
+        let text = text.bytes().strip_prefix(b"-").unwrap_or_else(|| text.bytes());
+        lua.meter().charge(text.len() as u64 / 4);
+        let space = text.iter().position(|byte| *byte == b' ');
+        let (code, mut message) =
+            space.map_or((&b"ERR"[..], text), |space| (&text[..space], &text[space + 1..]));
+        while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = message {
+            message = rest;
+        }
+        let mut out = Output::new(lua.meter());
+        [code, b" ", message].iter().for_each(|part| out.extend(part));
+        lua.string(out.bytes())
+    })
+}
+
+fn log(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    let (lua, meter) = (arguments.lua, arguments.lua.meter());
+    if arguments.count() < 2 {
+        return Err(reply_error("ERR redis.log() requires two arguments or more."));
+    }
+    let Ok(level) = arguments.integer(1) else {
+        return Err(reply_error("ERR First argument must be a number (log level)."));
+    };
+    let level @ 0..=3 = level else { return Err(reply_error("ERR Invalid log level.")) };
+    meter.charge(SLOW_CALL_INSTRUCTIONS + arguments.count() as u64 * VALUE_INSTRUCTIONS);
+    let mut message = Output::new(meter);
+    for (index, argument) in arguments.iter().skip(1).enumerate() {
+        if let Some(text) = lua.to_str(argument) {
+            message.extend(if index == 0 { b"" } else { b" " });
+            message.extend(text.bytes());
+        }
+    }
+    meter.with_host(|host| host.log(level as u8, message.bytes()));
+    nothing()
+}
+
+fn setresp(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    if arguments.count() != 1 {
+        return Err(reply_error("ERR redis.setresp() requires one argument."));
+    }
+    let Ok(version @ (2 | 3)) = arguments.integer(1) else {
+        return Err(reply_error("ERR RESP version must be 2 or 3."));
+    };
+    arguments.lua.context.resp3.set(version == 3);
+    nothing()
+}
+
+/// Only checks its argument, because every write is replicated.
+fn set_repl(arguments: Arguments<'_>) -> Result<Results<'_>> {
+    if arguments.count() != 1 {
+        return Err(reply_error("ERR redis.set_repl() requires one argument."));
+    }
+    if !(0..=3).contains(&arguments.integer(1).unwrap_or(0)) {
+        return Err(reply_error(
+            "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
+        ));
+    }
+    nothing()
+}
