@@ -5,6 +5,8 @@ mod collection;
 mod estimating;
 mod functions;
 mod prefetching;
+mod script_calls;
+mod script_reads;
 mod scripting;
 mod streams;
 mod strings;
@@ -22,6 +24,7 @@ use crate::commands::{BlockHandler, CommandSpec, Handler};
 use crate::entry::By;
 use crate::error::{ReplyError, Result};
 use crate::events::Class;
+use crate::facts::DatabaseStats;
 use crate::hash::SLOTS;
 use crate::keyspace::{Keyspace, Place};
 use crate::pubsub::{Kind, Subscriber};
@@ -265,6 +268,11 @@ impl<'a> View<'a> {
         self.keyspace.db(self.db).key_count()
     }
 
+    /// The statistics of this database, as INFO shows them.
+    pub(crate) fn database_stats(&self) -> DatabaseStats {
+        DatabaseStats::of(self.keyspace.db(self.db), self.now)
+    }
+
     /// The estimated memory of all keys in this database, in bytes.
     pub(crate) fn database_bytes(&self) -> u64 {
         self.keyspace.db(self.db).used_bytes()
@@ -335,11 +343,6 @@ impl<'a> View<'a> {
         self.seed
     }
 
-    /// Whether a script with this lower-case hex SHA-1 is cached.
-    pub fn script_exists(&self, sha: &[u8]) -> bool {
-        sha_key(sha).is_some_and(|sha| self.keyspace.scripts.get(&sha).is_some())
-    }
-
     /// Names of a kind that clients of the cluster are subscribed to, in order, with how many are.
     pub fn subscribed(&self, kind: Kind) -> impl Iterator<Item = (&'a [u8], usize)> + use<'a> {
         self.keyspace.pubsub.subscribed(kind).map(|(name, count)| (&**name, count))
@@ -370,6 +373,8 @@ pub struct Txn<'a> {
     engine: Option<&'a mut dyn ScriptEngine>,
     script: ScriptRun,
     arguments: Arguments,
+    /// Set for a read-only script that only this node runs: log time by the node's estimate.
+    local_clock: Option<UnixMillis>,
 }
 
 impl<'a> Txn<'a> {
@@ -405,6 +410,7 @@ impl<'a> Txn<'a> {
             engine: Some(engine),
             script,
             arguments: Arguments::default(),
+            local_clock: None,
         }
     }
 
@@ -412,7 +418,10 @@ impl<'a> Txn<'a> {
     pub const fn view(&self) -> View<'_> {
         let seed = self.seed.wrapping_add(self.script.calls);
         let view = View::new(self.keyspace, self.db, self.now, self.now, seed);
-        View { is_applying: true, ..view }
+        match self.local_clock {
+            None => View { is_applying: true, ..view },
+            Some(clock) => View { clock, ..view },
+        }
     }
 
     /// Stamp time of the entry being applied.
@@ -684,7 +693,7 @@ impl<'a> Txn<'a> {
             self.keyspace.check_notification_work(spec, argv)?;
         }
         let mark = self.keyspace.mark();
-        if self.settings().hears_misses() {
+        if self.settings().hears_misses() && !self.is_local() {
             self.keyspace.notify_missed(self.db, spec, argv, self.now.0);
         }
         let told = self.keyspace.mark();
@@ -708,6 +717,7 @@ impl<'a> Txn<'a> {
             }
             Handler::Write(write)
             | Handler::Either { write, .. }
+            | Handler::Script { write, .. }
             | Handler::Unless { write, .. } => self.unheard(|txn| write(txn, Args::new(argv))),
             // In a script or a transaction it can't wait.
             Handler::Block { run, nothing, .. } => Ok(match self.block(run, argv)? {

@@ -41,6 +41,10 @@ pub(crate) const READ_TOO_LARGE: ReplyError = ReplyError::fixed(
      node more memory",
 );
 
+/// The reply to a read that has panicked.
+pub(crate) const READ_PANICKED: ReplyError =
+    ReplyError::fixed("ERR internal error: the command was stopped; it had nothing to apply");
+
 /// The memory limits of this replica alone. They never change the outcome of a write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalLimits {
@@ -96,7 +100,7 @@ impl StateMachine {
     }
 
     /// Sets the bytes that a read may allocate on this node, for its reply and for temporary tables. A read that needs more gets an `OOM`
-    /// error. The limit is not replicated, does not apply to reads in scripts, and does not survive a restore.
+    /// error. The limit is not replicated, does not apply to scripts that all replicas run, and does not survive a restore.
     pub fn limit_reads(&self, bytes: u64) {
         self.read_bytes_max.set(bytes);
     }
@@ -202,7 +206,7 @@ impl StateMachine {
         let (needed, grown) = (self.keyspace.budget.needed(), self.keyspace.stored_bytes());
         self.keyspace.rewind(attempt.start);
         self.keyspace.commit();
-        self.keyspace.telling.forget_calls();
+        self.keyspace.telling.script.clear();
         self.deliveries.truncate(attempt.deliveries);
         self.deferred.clear();
         let (shortfall, available) = match needed {

@@ -27,6 +27,17 @@ pub struct DatabaseStats {
     pub subexpiry: u64,
 }
 
+impl DatabaseStats {
+    pub(crate) fn of(database: &Database, now: UnixMillis) -> Self {
+        Self {
+            keys: database.key_count() as u64,
+            expires: database.deadlines.count(),
+            avg_ttl_ms: database.deadlines.mean_after(now.0),
+            subexpiry: database.deadlines.field_count() as u64,
+        }
+    }
+}
+
 /// See [`StateMachine::holdings`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Holdings {
@@ -34,7 +45,7 @@ pub struct Holdings {
     pub keys: u64,
     /// What of [`StateMachine::used_bytes`] is neither keys' names nor values.
     pub overhead_bytes: u64,
-    /// Cached scripts.
+    /// Cached scripts, including those in this node's own cache.
     pub scripts: u64,
     /// What they take.
     pub script_bytes: u64,
@@ -191,15 +202,8 @@ impl StateMachine {
 
     /// Figures of one database, for INFO.
     pub fn database_stats(&self, db: usize) -> DatabaseStats {
-        let Some(database) = self.keyspace.databases.get(db) else {
-            return DatabaseStats::default();
-        };
-        DatabaseStats {
-            keys: database.key_count() as u64,
-            expires: database.deadlines.count(),
-            avg_ttl_ms: database.deadlines.mean_after(self.stamp.time.0),
-            subexpiry: database.deadlines.field_count() as u64,
-        }
+        let database = self.keyspace.databases.get(db);
+        database.map(|database| DatabaseStats::of(database, self.stamp.time)).unwrap_or_default()
     }
 
     /// Counters since this replica was made or restored.
@@ -217,13 +221,14 @@ impl StateMachine {
     pub fn holdings(&self) -> Holdings {
         let keys = self.keyspace.databases.iter().map(Database::key_count).sum::<usize>();
         let (scripts, script_bytes) = self.keyspace.scripts.size();
+        let (local_scripts, local_script_bytes) = self.keyspace.local_scripts.size();
         let (libraries, functions, library_bytes) = self.keyspace.libraries.size();
         let (awaited_keys, timed_requests) = self.keyspace.waiters.size();
         Holdings {
             keys: keys as u64,
             overhead_bytes: keys as u64 * KEY_OVERHEAD_BYTES,
-            scripts: scripts as u64,
-            script_bytes: script_bytes as u64,
+            scripts: (scripts + local_scripts) as u64,
+            script_bytes: (script_bytes + local_script_bytes) as u64,
             libraries: libraries as u64,
             functions: functions as u64,
             library_bytes: library_bytes as u64,

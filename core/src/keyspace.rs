@@ -40,7 +40,7 @@ use crate::mark::{self, Mark};
 use crate::pubsub::{self, PubSub};
 use crate::reclaim::{self, Reclaim};
 use crate::record::{INLINE_STRING_MAX, Inline, ItemRef, Record, RecordRef, Value, ValueRef};
-use crate::scripts::Scripts;
+use crate::scripts::{LocalScripts, Scripts};
 use crate::settings::Settings;
 use crate::slot::{Removal, SlotMut};
 use crate::slots::{KEYS_PER_DATABASE, Slots};
@@ -99,6 +99,8 @@ pub(crate) struct Keyspace {
     used_bytes: u64,
     pub(crate) budget: Rc<Budget>,
     pub(crate) scripts: Scripts,
+    /// Not replicated.
+    pub(crate) local_scripts: LocalScripts,
     pub(crate) libraries: Libraries,
     settings: Settings,
     /// How keys were used, as this replica has seen it.
@@ -257,6 +259,7 @@ impl Keyspace {
             used_bytes: 0,
             budget: Rc::default(),
             scripts: Scripts::default(),
+            local_scripts: LocalScripts::default(),
             libraries: Libraries::default(),
             settings: Settings::default(),
             accesses: Accesses::default(),

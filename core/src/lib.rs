@@ -22,6 +22,8 @@ pub mod pubsub;
 pub mod rdb;
 pub mod reply;
 pub mod script;
+pub mod script_reads;
+pub mod script_report;
 pub mod scrub;
 pub mod settings;
 pub mod snapshot;

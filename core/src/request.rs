@@ -4,11 +4,11 @@ use alloc::vec::Vec;
 
 use crate::access::{DATABASES, Txn};
 use crate::acl::{Context, Origin};
-use crate::admission::Aborted;
+use crate::admission::{Aborted, READ_PANICKED};
 use crate::blocking::{Blocking, nothing_came};
 use crate::budget::REPLY_BYTES;
 use crate::canary::{Canary, is_planted};
-use crate::commands::resolve;
+use crate::commands::{Handler, resolve};
 use crate::entry::{self, Body, Call, Request, Transaction};
 use crate::error::{ReplyError, Result};
 use crate::machine::{Handled, Outcome, Run, Sink, StateMachine};
@@ -17,6 +17,7 @@ use crate::pubsub::Subscriber;
 use crate::reply::Reply;
 use crate::rng::Rng;
 use crate::script::{ScriptEngine, Surroundings};
+use crate::script_reads::ScriptRead;
 use crate::transaction_budget::TransactionBudget;
 use crate::waiters::Waiter;
 
@@ -210,7 +211,7 @@ impl StateMachine {
                 return Ok(Blocking::Done(own.unwrap_or(Reply::Error(error))));
             }
         };
-        let is_read = spec.reader(argv).is_some();
+        let is_read = self.keyspace.is_logged_read(spec, argv);
         if !origin.wanted && is_read && !self.hears_misses() {
             return Ok(Blocking::Done(Reply::Nil)); // nobody here hears it, and it changes nothing
         }
@@ -256,13 +257,20 @@ impl StateMachine {
         surroundings: &mut dyn Surroundings,
         sink: &dyn Sink,
     ) -> Result<Blocking> {
+        if let Handler::Script { .. } = run.spec.handler {
+            let Run { by, spec, db, seed, source } = run;
+            let caller = Subscriber { node: source.node, client: source.client };
+            let read = ScriptRead { spec, argv, db, clock: self.stamp.time, seed, caller, by };
+            return self
+                .execute_local_script(&read, earlier_bytes, surroundings)
+                .map(Blocking::Done);
+        }
         let mark = self.keyspace.mark();
         self.within_read_budget(earlier_bytes, |machine| {
             machine.execute(run, argv, surroundings, sink).unwrap_or_else(|_| {
                 machine.keyspace.roll_back(mark);
                 machine.statistics.contained_panics += 1;
-                let text = "ERR internal error: the command was stopped; it had nothing to apply";
-                Err(ReplyError::fixed(text))
+                Err(READ_PANICKED)
             })
         })
     }

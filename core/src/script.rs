@@ -227,6 +227,11 @@ impl<'a> Script<'a> {
         Ok(Self { flags: self.flags.and(ScriptFlags::NO_WRITES), ..self })
     }
 
+    /// Whether the first line of a script's body has the flag `no-writes`.
+    pub(crate) fn declares_no_writes(body: &[u8]) -> bool {
+        Script::parse(body).is_ok_and(|script| script.flags.has(ScriptFlags::NO_WRITES))
+    }
+
     /// Takes the first line off a body, if it is one of those.
     ///
     /// # Errors

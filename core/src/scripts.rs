@@ -13,6 +13,8 @@ pub(crate) type ScriptSha = [u8; 40];
 const EVALED_MAX: usize = 500;
 /// Bytes of all scripts together.
 const BYTES_MAX: usize = 64 << 20;
+/// Bytes of all scripts in a node's own cache. They are not charged to a memory budget, so the limit is small.
+const LOCAL_BYTES_MAX: usize = 2 << 20;
 /// What a script takes beside its body.
 const SCRIPT_BYTES: usize = 128;
 
@@ -139,5 +141,37 @@ impl Scripts {
     pub(crate) fn add(&mut self, sha: ScriptSha, body: &[u8], is_evaled: bool) -> Change {
         let evaled = is_evaled.then(|| self.next_number());
         self.put(sha, Some(Cached { body: body.into(), evaled }))
+    }
+}
+
+/// The scripts that this node has run as reads. The cache is not replicated, and evicts the least recently used script.
+#[derive(Debug, Default)]
+pub(crate) struct LocalScripts(Scripts);
+
+impl LocalScripts {
+    /// The number of scripts, and their estimated bytes.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        self.0.size()
+    }
+
+    pub(crate) fn get(&self, sha: &ScriptSha) -> Option<&Arc<[u8]>> {
+        self.0.get(sha)
+    }
+
+    /// Makes a script the most recently used one, if it is in the cache.
+    pub(crate) fn mark_used(&mut self, sha: &ScriptSha) {
+        self.0.run(sha);
+    }
+
+    /// Adds a script, unless it is larger than the whole cache.
+    pub(crate) fn add(&mut self, sha: ScriptSha, body: &[u8]) {
+        let scripts = &mut self.0;
+        let Some(bytes_max) = LOCAL_BYTES_MAX.checked_sub(size(body)) else { return };
+        while (scripts.bytes > bytes_max || scripts.all.len() >= EVALED_MAX)
+            && let Some(oldest) = scripts.evaled.values().next().copied()
+        {
+            scripts.put(oldest, None);
+        }
+        scripts.add(sha, body, true);
     }
 }

@@ -1,7 +1,6 @@
 //! What is told of commands that have run, for figures and for whoever watches a server (MONITOR, SLOWLOG, INFO). None of it is part of the
 //! state, and nothing that makes the state looks here.
 
-use alloc::vec::Vec;
 use core::cell::Cell;
 
 use crate::blocking::Blocking;
@@ -9,12 +8,8 @@ use crate::commands::CommandSpec;
 use crate::error::ReplyError;
 use crate::machine::{Run, Sink, StateMachine};
 use crate::reply::Reply;
+use crate::script_report::ScriptReport;
 use crate::touched::Touches;
-
-/// Bytes of what a script calls that are kept to be told: a script may call something in a loop, and is heard only when it has ended.
-const CALLED_BYTES_MAX: usize = 1 << 20;
-/// What a word of it takes besides its bytes.
-const WORD_OVERHEAD_BYTES: usize = 32;
 
 /// A command of a wanted gateway that has run, by itself or in a transaction. One that may wait is told of when it has first looked.
 #[derive(Clone, Copy, Debug)]
@@ -29,12 +24,9 @@ pub struct Ran<'a> {
     pub argv: &'a [&'a [u8]],
     /// What it was refused with.
     pub error: Option<&'a ReplyError>,
-    /// What it has called, if it is a script and somebody hears that ([`StateMachine::hear_scripts`]).
-    pub called: &'a [ScriptCall],
+    /// The calls and log lines of a script. The report is empty for other commands.
+    pub script: &'a ScriptReport,
 }
-
-/// A command that a script has called: the database that was selected, and its words.
-pub type ScriptCall = (usize, Vec<Vec<u8>>);
 
 /// How often reads have found a key, and have not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -50,8 +42,7 @@ pub struct Lookups {
 pub(crate) struct Telling {
     lookups: Cell<Lookups>,
     hears_scripts: bool,
-    called: Vec<ScriptCall>,
-    called_bytes: usize,
+    pub(crate) script: ScriptReport,
     pub(crate) touches: Touches,
 }
 
@@ -74,18 +65,9 @@ impl Telling {
 
     /// A script calls something.
     pub(crate) fn call(&mut self, db: usize, argv: &[&[u8]]) {
-        if !self.hears_scripts || self.called_bytes >= CALLED_BYTES_MAX {
-            return;
+        if self.hears_scripts {
+            self.script.record_call(db, argv);
         }
-        self.called_bytes +=
-            argv.iter().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>();
-        self.called.push((db, argv.iter().map(|word| word.to_vec()).collect()));
-    }
-
-    /// A script begins anew.
-    pub(crate) fn forget_calls(&mut self) {
-        self.called = Vec::new();
-        self.called_bytes = 0;
     }
 }
 
@@ -126,12 +108,12 @@ impl StateMachine {
             _ => None,
         };
         let Run { spec, db, source, .. } = run;
-        let called = &self.keyspace.telling.called;
+        let script = &mut self.keyspace.telling.script;
         if let Some(sink) = sink {
-            sink.ran(&Ran { client: source.client, db, spec, argv, error, called });
+            sink.ran(&Ran { client: source.client, db, spec, argv, error, script });
         }
-        if !called.is_empty() {
-            self.keyspace.telling.forget_calls();
+        if !script.is_empty() {
+            script.clear();
         }
     }
 }

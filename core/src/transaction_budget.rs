@@ -78,7 +78,8 @@ impl<'e> TransactionBudget<'e> {
         if self.replicated.is_used_up() {
             return Err(Aborted::TooSlow);
         }
-        let is_refused = self.local.is_used_up() && is_read(&call.arguments().collect::<Vec<_>>());
+        let is_refused =
+            self.local.is_used_up() && is_read(keyspace, &call.arguments().collect::<Vec<_>>());
         Ok(is_refused.then_some(READS_USED_UP))
     }
 
@@ -93,7 +94,7 @@ impl<'e> TransactionBudget<'e> {
             |argument: &&[u8]| ALLOWANCE_PER_ARGUMENT + ALLOWANCE_PER_BYTE * argument.len() as u64;
         let allowance = ALLOWANCE_PER_COMMAND + argv.iter().map(allowance).sum::<u64>();
         let transaction = self.transaction;
-        let budget = if is_read(argv) { &mut self.local } else { &mut self.replicated };
+        let budget = if is_read(keyspace, argv) { &mut self.local } else { &mut self.replicated };
         budget.used += work.saturating_sub(allowance);
         if budget.is_used_up() && !budget.includes_data {
             budget.limit += BUDGET_PER_DATA_BYTE * named_bytes(keyspace, &transaction);
@@ -102,8 +103,8 @@ impl<'e> TransactionBudget<'e> {
     }
 }
 
-fn is_read(argv: &[&[u8]]) -> bool {
-    resolve(argv).is_ok_and(|spec| spec.reader(argv).is_some())
+fn is_read(keyspace: &Keyspace, argv: &[&[u8]]) -> bool {
+    resolve(argv).is_ok_and(|spec| keyspace.is_logged_read(spec, argv))
 }
 
 /// The total size of the distinct keys that the commands of a transaction name.

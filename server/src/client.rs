@@ -5,6 +5,7 @@
 //! stand in the line with their argv, so that a write behind them can take them along into its batch.
 
 mod exec_plan;
+mod head_read;
 mod output;
 
 use std::cell::{Cell, RefCell};
@@ -92,10 +93,19 @@ impl WaitingRead {
 pub(crate) enum Purpose {
     /// Its command runs, and answers.
     Answer,
+    /// A read-only script, which runs and answers (`crate::script_reads`).
+    Script,
     /// WATCH, whose answer is a precondition kept in the session.
     Watch,
     /// SYNC: all that was acknowledged before it is in the state now, and so will be in a dump that begins (`crate::dump`).
     Dump,
+}
+
+impl Purpose {
+    /// Whether the read runs its command and answers with the result.
+    pub(crate) const fn is_answered(self) -> bool {
+        matches!(self, Self::Answer | Self::Script)
+    }
 }
 
 /// A read that met something that is due, and that the log has not ended yet.

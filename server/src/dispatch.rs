@@ -91,7 +91,7 @@ impl<C: Clock> Shell<C> {
         client.session.borrow_mut().last_command =
             found.as_ref().map_or("NULL", |found| found.name());
         let answered = found.and_then(|found| {
-            self.admit_command(&facts, found)?;
+            self.admit_command(&facts, found, argv)?;
             self.activity.running = Some(Running { name: found.name(), flags: found.flags() });
             if !matches!(found, Found::Core(spec) if spec.is_write()) {
                 self.catch_up();
@@ -162,7 +162,12 @@ impl<C: Clock> Shell<C> {
     }
 
     /// Checks that need no state: authentication, loading.
-    fn admit_command(&mut self, facts: &Facts, found: Found) -> Result<(), ReplyError> {
+    fn admit_command(
+        &mut self,
+        facts: &Facts,
+        found: Found,
+        argv: &[&[u8]],
+    ) -> Result<(), ReplyError> {
         let flags = found.flags();
         self.let_in(facts.authenticated, flags)?;
         if self.closing {
@@ -190,7 +195,10 @@ impl<C: Clock> Shell<C> {
                 if may_grow && self.machine.is_full() {
                     return Err(self.refuse_when_full());
                 }
-                self.admit_write(spec.name)
+                self.admit_write(spec.name).or_else(|error| {
+                    let is_read = !facts.in_multi && self.machine.is_read_only_script(spec, argv);
+                    if is_read { Ok(()) } else { Err(error) }
+                })
             }
             _ => Ok(()),
         }
@@ -217,7 +225,7 @@ impl<C: Clock> Shell<C> {
     }
 
     fn admit_queued(&mut self, facts: &Facts, argv: &[&[u8]]) -> Result<(), ReplyError> {
-        self.admit_command(facts, find(argv)?).map_err(|error| {
+        self.admit_command(facts, find(argv)?, argv).map_err(|error| {
             let is_full = error.text().starts_with(b"OOM ");
             if is_full { refusal::exec_aborted_by(&error) } else { error }
         })?;
@@ -240,6 +248,9 @@ impl<C: Clock> Shell<C> {
                 }
             }
             Some(read) if !self.logs_reads(facts) => self.read(client, facts, read, argv),
+            None if self.machine.is_read_only_script(spec, argv) && !self.logs_reads(facts) => {
+                self.enqueue_read(client, waiting_read(facts, argv, Purpose::Script));
+            }
             _ => {
                 if let Handler::Unless { no_op, .. } = spec.handler
                     && self.answer_no_op(client, facts, no_op, argv)
@@ -666,7 +677,7 @@ fn waiting_read(facts: &Facts, argv: &[&[u8]], purpose: Purpose) -> WaitingRead 
     let command = PackedCommands::of(argv);
     let (protocol, db, user) = (facts.protocol, facts.db, facts.user.clone());
     // An old precondition would only let EXEC fail, and an old backup may lack what somebody counts on.
-    let is_answered = purpose == Purpose::Answer;
+    let is_answered = purpose.is_answered();
     let consistency = if is_answered { facts.consistency } else { Consistency::Linearizable };
     let is_kept = facts.is_kept && is_answered;
     WaitingRead {

@@ -151,6 +151,10 @@ impl<C: Clock> NodeFacts for Shell<C> {
         &self.machine
     }
 
+    fn lua_bytes(&self) -> usize {
+        self.surroundings.memory_bytes()
+    }
+
     fn status(&self) -> &Status {
         &self.status
     }

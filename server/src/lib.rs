@@ -58,6 +58,7 @@ mod replay_work;
 mod replies;
 mod restore;
 mod run;
+mod script_reads;
 mod settings;
 mod shell;
 mod snapshots;

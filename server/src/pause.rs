@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use steadfast_core::commands::Flags;
+use steadfast_core::machine::StateMachine;
 use steadfast_replication::ports::Clock;
 
 use crate::client::Client;
@@ -63,17 +64,22 @@ impl<C: Clock> Shell<C> {
         if goes_on || client.session.borrow().ends.at_sentinel {
             return false;
         }
-        !pause.only_writes || may_write(client, found)
+        !pause.only_writes || may_write(&self.machine, client, found, argv)
     }
 }
 
-fn may_write(client: &Client, found: Found) -> bool {
+fn may_write(machine: &StateMachine, client: &Client, found: Found, argv: &[&[u8]]) -> bool {
     match found {
-        Found::Core(spec) => spec.is_write() && !is_subscription(spec.flags),
+        Found::Core(spec) => {
+            spec.is_write()
+                && !is_subscription(spec.flags)
+                && !machine.is_read_only_script(spec, argv)
+        }
         Found::Local(spec) if matches!(spec.handler, LocalHandler::Exec) => {
             let session = client.session.borrow();
             let mut calls = session.multi.iter().flat_map(|multi| multi.calls.commands());
-            calls.any(|argv| find(&argv).is_ok_and(|found| may_write(client, found)))
+            calls
+                .any(|argv| find(&argv).is_ok_and(|found| may_write(machine, client, found, &argv)))
         }
         Found::Local(_) => false,
     }

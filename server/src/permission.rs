@@ -81,6 +81,14 @@ impl Config {
         encode_by(batch, user.as_deref(), &self.renamed, encode);
     }
 
+    /// The user and the renamed commands that apply to the calls of a script that `user` runs on this node.
+    pub(crate) fn by<'a>(&'a self, user: &'a UserName) -> By<'a> {
+        match user.as_deref().unwrap_or(DEFAULT) {
+            user if user == By::NODE_ITSELF.user => By::NODE_ITSELF,
+            user => By { user, renamed: Renamed(&self.renamed) },
+        }
+    }
+
     /// The real name of what somebody calls so, if commands have other names here. One that there is no longer has a NUL behind it, at
     /// which errors end: no command is called so.
     pub(crate) fn real_name(&self, name: &[u8]) -> Option<Vec<u8>> {

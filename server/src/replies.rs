@@ -158,8 +158,8 @@ impl<C: Clock> Sink for Replies<'_, C> {
         let took = self.now.saturating_sub(began);
         let finished = Finished { command, argv, db, took, has_failed };
         self.activity.finish(client, &finished, self.now, self.limits);
-        if !ran.called.is_empty() {
-            self.activity.show_called(ran.called, self.now, self.limits);
+        if !ran.script.is_empty() {
+            self.activity.report_script(ran.script, self.now, self.limits);
         }
     }
 

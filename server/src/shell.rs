@@ -81,7 +81,7 @@ pub(crate) struct Wakes {
 #[allow(clippy::struct_excessive_bools)] // each is a fact of its own
 pub(crate) struct Shell<C> {
     pub(crate) machine: StateMachine,
-    surroundings: LuaSurroundings,
+    pub(crate) surroundings: LuaSurroundings,
     pub(crate) config: Config,
     /// How CONFIG SET has certificates read.
     pub(crate) read_tls: ReadsTls,
@@ -369,7 +369,7 @@ impl<C: Clock> Shell<C> {
 
     /// A read that can't run at once takes its place: it waits for its index to be applied, or joins the next round for one.
     pub(crate) fn enqueue_read(&mut self, client: &Rc<Client>, mut read: WaitingRead) {
-        if read.purpose == Purpose::Answer {
+        if read.purpose.is_answered() {
             self.activity.running = None; // its end is in `run_reads`
         }
         read.index = self.index_at_once(read.consistency);
@@ -395,10 +395,17 @@ impl<C: Clock> Shell<C> {
 
     /// Runs the reads at the head of a client's line whose index the state has reached, in order.
     pub(crate) fn run_reads(&mut self, client: &Rc<Client>) {
-        let Some(applied) = self.readable() else { return };
+        while let Some(clock) = self.run_reads_until_script(client)
+            && self.run_script_read(client, clock)
+        {}
+    }
+
+    /// Runs a client's reads up to the first script. If that script can run now, returns the log time that it must use.
+    fn run_reads_until_script(&mut self, client: &Rc<Client>) -> Option<UnixMillis> {
+        let applied = self.readable()?;
         let seed = self.figures.read_seed();
         let (mut wait_for, mut ran, mut dumps) = (None, Vec::new(), false);
-        let (mut kept, mut watches) = (Vec::new(), false);
+        let (mut kept, mut watches, mut script_clock) = (Vec::new(), false, None);
         let mut line = client.line.borrow_mut();
         while line.run_head(applied, |read| {
             let argv = read.command.first();
@@ -409,6 +416,9 @@ impl<C: Clock> Shell<C> {
                 ReadOutcome::Reply(Reply::Error(refusal))
             } else if read.purpose == Purpose::Dump {
                 dumps = true;
+                return None;
+            } else if read.purpose == Purpose::Script {
+                script_clock = Some(clock);
                 return None;
             } else if read.purpose == Purpose::Watch {
                 watches = true;
@@ -434,13 +444,6 @@ impl<C: Clock> Shell<C> {
                 }
             }
         }) {}
-        if let Some((stamp, clock)) = wait_for {
-            mark::reached(Mark::ReadAwaitedTick);
-            // It goes on when the log has caught up with the clock.
-            if let Some((ticket, deadline)) = line.await_stamp(stamp, clock, self.deadline()) {
-                self.rounds.await_stamp(stamp, deadline, (Rc::clone(client), ticket));
-            }
-        }
         line.wake();
         drop(line);
         ran.iter().for_each(|read| self.note_late(client, read));
@@ -448,12 +451,23 @@ impl<C: Clock> Shell<C> {
         if watches {
             client.charge_session();
         }
-        if wait_for.is_some() {
-            self.ask_for_tick();
+        if let Some((stamp, clock)) = wait_for {
+            self.await_tick(client, stamp, clock);
         }
         if dumps {
             self.await_dump(client);
         }
+        script_clock
+    }
+
+    /// Makes the read at the head of a client's reply queue, which ran at `clock`, wait until log time has reached `stamp`.
+    pub(crate) fn await_tick(&mut self, client: &Rc<Client>, stamp: UnixMillis, clock: UnixMillis) {
+        mark::reached(Mark::ReadAwaitedTick);
+        let waits = client.line.borrow_mut().await_stamp(stamp, clock, self.deadline());
+        if let Some((ticket, deadline)) = waits {
+            self.rounds.await_stamp(stamp, deadline, (Rc::clone(client), ticket));
+        }
+        self.ask_for_tick();
     }
 
     /// WATCH: remembers the precondition of each key in the session.

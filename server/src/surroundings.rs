@@ -18,6 +18,11 @@ impl LuaSurroundings {
     pub fn new() -> Self {
         Self { engine: Engine::new() }
     }
+
+    /// Bytes that the Lua engine holds between scripts.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.engine.memory_bytes()
+    }
 }
 
 impl Default for LuaSurroundings {

@@ -10,7 +10,7 @@ use steadfast_core::reply::Reply;
 use steadfast_replication::ports::Clock;
 
 use crate::activity::{Finished, Running, nanos};
-use crate::client::{Client, Purpose, WaitingRead};
+use crate::client::{Client, WaitingRead};
 use crate::commands::known_name;
 use crate::packed::PackedCommands;
 use crate::process::Process;
@@ -106,7 +106,7 @@ impl<C: Clock> Shell<C> {
         reply: &Reply<'_>,
         began: Duration,
     ) -> Option<LateRead> {
-        let spec = commands::resolve(argv).ok().filter(|_| read.purpose == Purpose::Answer)?;
+        let spec = commands::resolve(argv).ok().filter(|_| read.purpose.is_answered())?;
         let took = self.clock.monotonic().saturating_sub(began);
         let argv = if self.activity.wants_words(took) {
             read.command.clone()

@@ -21,7 +21,8 @@ pub enum Request {
 }
 
 /// What is served from applied state; it goes into the log only in front of a write of its connection.
-const READS: [&[u8]; 23] = [
+const READS: [&[u8]; 24] = [
+    b"EVAL_RO",
     b"FENCE",
     b"LLEN",
     b"LRANGE",

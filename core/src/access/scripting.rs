@@ -8,8 +8,8 @@ use crate::acl::{Asked, Attempt, Context};
 
 use crate::canary::{Canary, is_planted};
 use crate::commands::{
-    Flags, Group, Keys, OF_GATEWAYS, Renamed, SELECT, UNKNOWN_IN_SCRIPT, group_of, lookup, resolve,
-    resolve_in_script, selected,
+    CommandSpec, Flags, Group, Keys, OF_GATEWAYS, Renamed, SELECT, UNKNOWN_IN_SCRIPT, group_of,
+    lookup, resolve, selected, server_command,
 };
 use crate::error::{ReplyError, Result};
 use crate::keyspace::Start;
@@ -34,7 +34,8 @@ pub(super) struct ScriptRun {
 impl Txn<'_> {
     const NESTED: ReplyError = ReplyError::fixed("ERR a script can't run another one");
 
-    /// Puts a script that compiles into the replicated cache, to stay there unless it came by EVAL.
+    /// Puts a script that compiles into the replicated cache, to stay there unless it came by EVAL. A script that only this node runs
+    /// goes into the node's own cache instead.
     ///
     /// # Errors
     /// It does not compile, or [`Self::SCRIPT_CACHE_FULL`].
@@ -44,13 +45,18 @@ impl Txn<'_> {
         body: &[u8],
         is_evaled: bool,
     ) -> Result<()> {
-        if self.keyspace.scripts.has(&sha, is_evaled) {
-            drop(self.keyspace.use_script(&sha)); // of those that may be forgotten it is the last one now
+        let is_cached_locally = self.is_local() && self.keyspace.local_scripts.get(&sha).is_some();
+        if is_cached_locally || self.keyspace.scripts.has(&sha, is_evaled) {
+            drop(self.use_script(&sha, true)); // of those that may be forgotten it is the last one now
             return Ok(());
         }
         let (name, code) =
             (core::str::from_utf8(&sha).unwrap_or_default(), Script::parse(body)?.code);
         self.with_engine(|engine, host| engine.check(name, code, host))??;
+        if self.is_local() {
+            self.keyspace.local_scripts.add(sha, body);
+            return Ok(());
+        }
         // EVAL must work on a full node, because the script may free memory.
         let limits = self.keyspace.limits();
         let is_skipped =
@@ -60,9 +66,13 @@ impl Txn<'_> {
     }
 
     /// The body of a cached script that is about to run, behind its name as it is kept.
-    pub(crate) fn cached_script(&mut self, sha: &[u8]) -> Option<(ScriptSha, Arc<[u8]>)> {
+    pub(crate) fn cached_script(
+        &mut self,
+        sha: &[u8],
+        read_only: bool,
+    ) -> Option<(ScriptSha, Arc<[u8]>)> {
         let sha = sha_key(sha)?;
-        Some((sha, self.keyspace.use_script(&sha)?))
+        Some((sha, self.use_script(&sha, read_only)?))
     }
 
     /// Empties the script cache.
@@ -100,7 +110,7 @@ impl Txn<'_> {
         ) -> Result<Reply<'static>, ScriptFailure>,
     ) -> Result<Reply<'static>> {
         let script = if read_only { script.read_only()? } else { script };
-        let no_writes = script.flags.has(ScriptFlags::NO_WRITES);
+        let no_writes = script.flags.has(ScriptFlags::NO_WRITES) || self.is_local();
         let is_full = self.keyspace.is_full() && !script.flags.has(ScriptFlags::ALLOW_OOM);
         if is_full && script.is_declared && !no_writes {
             return Err(self.keyspace.out_of_memory());
@@ -176,8 +186,11 @@ impl ScriptHost for Txn<'_> {
                 let group = group_of(spec.name).unwrap_or(Group::Server);
                 Asked::new(group, spec, Some(spec.is_write()), argv)
             }
-            // A gateway's: no script can call it, and only who may do everything is told that it may be called.
-            None => Asked::new(Group::Server, &OF_GATEWAYS, None, argv),
+            None => match server_command(name) {
+                Some((group, spec)) => Asked::new(*group, spec, None, argv),
+                // A gateway's: no script can call it, and only who may do everything is told that it may be called.
+                None => Asked::new(Group::Server, &OF_GATEWAYS, None, argv),
+            },
         };
         self.keyspace.check(self.by, &asked).is_ok()
     }
@@ -194,6 +207,10 @@ impl ScriptHost for Txn<'_> {
         self.keyspace.budget.release(bytes);
     }
 
+    fn log(&mut self, level: u8, message: &[u8]) {
+        self.keyspace.telling.script.log(level, message);
+    }
+
     fn seed(&self) -> u64 {
         self.seed
     }
@@ -205,7 +222,6 @@ impl<'a> Txn<'a> {
         self.keyspace.take_back(self.script.start);
         self.db = self.script.db;
         self.script.calls = 0;
-        self.keyspace.telling.forget_calls();
     }
 
     /// Runs a command for who holds a lock: any that a transaction can have, but one that is fenced itself.
@@ -232,6 +248,7 @@ impl<'a> Txn<'a> {
     fn call_real(&mut self, argv: &[&[u8]]) -> Result<Called> {
         if let Some(selected) = selected(argv) {
             let selected = self.permit_select(argv).and(selected);
+            self.keyspace.telling.script.count_call(SELECT.name, selected.is_err());
             let reply = selected.map_or_else(Reply::Error, |db| {
                 self.db = db;
                 Reply::Ok
@@ -239,29 +256,31 @@ impl<'a> Txn<'a> {
             return Ok(Called { reply, instructions: 0 });
         }
         let work = self.keyspace.work.mark();
-        let outcome = resolve_in_script(argv).and_then(|spec| {
-            if self.script.no_writes && spec.is_write() {
-                return Err(ReplyError::fixed(
-                    "ERR Write commands are not allowed from read-only scripts.",
-                ));
-            }
-            // What has begun to write goes on: half of it would be worse than a little too much.
-            let is_new = self.keyspace.mark() == self.script.start.mark;
-            if self.script.is_full && is_new && spec.flags.has(Flags::DENY_OOM) {
-                return Err(self.keyspace.out_of_memory());
-            }
-            if self.keyspace.is_guarded(self.by) {
-                self.keyspace.permit(self.attempt(), spec, argv)?;
-            }
-            self.keyspace.tell_reads(spec, argv);
-            self.run(spec, argv)
-        });
+        let outcome = self.call_command(argv);
         self.keyspace.budget.reserve(0)?; // a script cannot catch this error
         let reply = outcome.unwrap_or_else(Reply::Error);
         Ok(Called { reply, instructions: self.keyspace.work.instructions_since(work) })
     }
 
-    const fn attempt(&self) -> Attempt<'a> {
+    /// Checks that the running script may call a command of the core's table.
+    pub(super) fn admit_call(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<()> {
+        if self.script.no_writes && spec.is_write() {
+            return Err(ReplyError::fixed(
+                "ERR Write commands are not allowed from read-only scripts.",
+            ));
+        }
+        // What has begun to write goes on: half of it would be worse than a little too much.
+        let is_new = self.keyspace.mark() == self.script.start.mark;
+        if self.script.is_full && is_new && spec.flags.has(Flags::DENY_OOM) {
+            return Err(self.keyspace.out_of_memory());
+        }
+        if self.keyspace.is_guarded(self.by) {
+            self.keyspace.permit(self.attempt(), spec, argv)?;
+        }
+        Ok(())
+    }
+
+    pub(super) const fn attempt(&self) -> Attempt<'a> {
         Attempt { by: self.by, to: self.caller, context: Context::Lua }
     }
 

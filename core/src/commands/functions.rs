@@ -13,6 +13,7 @@ use crate::glob;
 use crate::number::parse_int;
 use crate::rdb::libraries as payloads;
 use crate::reply::Reply;
+use crate::script::ScriptFlags;
 
 pub(super) const FAMILY: Family = Family {
     group: Group::Scripting,
@@ -22,7 +23,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2 },
             flags: Flags::NO_SCRIPT,
-            handler: Handler::Write(fcall),
+            handler: Handler::Script { is_read_only: is_no_writes, write: fcall },
             docs: Docs {
                 summary: "Invokes a function.",
                 syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
@@ -35,7 +36,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2 },
             flags: Flags::NO_SCRIPT,
-            handler: Handler::Write(fcall_ro),
+            handler: Handler::Script { is_read_only: |_, _| true, write: fcall_ro },
             docs: Docs {
                 summary: "Invokes a read-only function.",
                 syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
@@ -176,6 +177,11 @@ fn call(tx: &mut Txn<'_>, mut args: Args<'_>, read_only: bool) -> Result<Reply<'
         .split_at_checked(count)
         .ok_or(ReplyError::fixed("ERR Number of keys can't be greater than number of args"))?;
     tx.call_function(name, words, read_only)
+}
+
+fn is_no_writes(view: &View<'_>, name: &[u8]) -> bool {
+    let found = view.libraries().function(name);
+    found.is_some_and(|(_, function)| function.flags.has(ScriptFlags::NO_WRITES))
 }
 
 fn fcall(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {

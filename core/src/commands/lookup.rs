@@ -13,7 +13,7 @@ use crate::number::parse_int;
 const INDEX_BITS: u32 = 10;
 const INDEX_SIZE: usize = 1 << INDEX_BITS;
 /// What a script is told, other than clients.
-pub(super) const WRONG_NUMBER_IN_SCRIPT: ReplyError =
+pub(crate) const WRONG_NUMBER_IN_SCRIPT: ReplyError =
     ReplyError::fixed("ERR Wrong number of args calling Redis command from script");
 /// The same of a command that there is not.
 pub(crate) const UNKNOWN_IN_SCRIPT: ReplyError =
@@ -387,7 +387,7 @@ impl CommandSpec {
             Handler::Read(read) => Some(read),
             Handler::Block { read, .. } => read.filter(|_| !has_block(argv)),
             Handler::Either { changes, read, .. } => Some(read).filter(|_| !changes(argv)),
-            Handler::Write(_) | Handler::Unless { .. } => None,
+            Handler::Write(_) | Handler::Unless { .. } | Handler::Script { .. } => None,
         }
     }
 }

@@ -38,6 +38,7 @@ mod renamed;
 mod repetition;
 mod scan;
 mod scripting;
+mod server_in_script;
 mod set;
 mod sort;
 mod stream;
@@ -48,12 +49,14 @@ mod zset;
 pub use categories::{Categories, use_of_data};
 pub use hash_expiry::FIELD_DEADLINE_MAX;
 pub(crate) use keyspace::{OF_GATEWAYS, SELECT, selected};
-pub(crate) use lookup::{UNKNOWN_IN_SCRIPT, is_container};
+pub(crate) use lookup::{UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, is_container};
 pub use lookup::{
     check_arity, group_of, is_container_of, keys_of, lookup, named, resolve, resolve_in_script,
     unknown_subcommand, wrong_arity,
 };
 pub use renamed::Renamed;
+pub use server_in_script::REDIS_VERSION;
+pub(crate) use server_in_script::{SERVER_COMMAND_INSTRUCTIONS, server_command};
 
 /// Redis's command groups, as `COMMAND DOCS` names them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -248,6 +251,13 @@ pub enum Handler {
         /// What runs it in the log.
         write: WriteHandler,
     },
+    /// Runs a script. A read-only script is served from applied state, and any other goes through the log (`script_reads.rs`).
+    Script {
+        /// Whether the script that the first argument gives or names cannot write.
+        is_read_only: fn(&View<'_>, &[u8]) -> bool,
+        /// Runs the script in either case.
+        write: WriteHandler,
+    },
     /// Goes through the log, and waits there for what it does not find.
     Block {
         /// Looks for it, and takes it.
@@ -318,7 +328,7 @@ pub const FAMILIES: &[Family] = &[
 ];
 
 /// Commands that a gateway answers itself. The core knows nothing of them but their names: a script that calls one is told
-/// that it may not, instead of that there is no such command. For SELECT alone scripts have one of their own.
+/// that it may not, instead of that there is no such command. Scripts have their own SELECT, INFO, LASTSAVE and WAIT.
 pub const GATEWAY_COMMANDS: &[&str] = &[
     "ACL",
     "ASKING",

@@ -8,7 +8,7 @@ use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
 use crate::mark::{self, Mark};
 use crate::reply::Reply;
-use crate::script::sha1_hex;
+use crate::script::{Script, sha1_hex};
 use crate::scripts::ScriptSha;
 
 pub(super) const FAMILY: Family = Family {
@@ -19,7 +19,10 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2 },
             flags: Flags::NO_SCRIPT,
-            handler: Handler::Write(eval),
+            handler: Handler::Script {
+                is_read_only: |_, body| Script::declares_no_writes(body),
+                write: eval,
+            },
             docs: Docs {
                 summary: "Executes a server-side Lua script.",
                 syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
@@ -32,7 +35,10 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2 },
             flags: Flags::NO_SCRIPT,
-            handler: Handler::Write(evalsha),
+            handler: Handler::Script {
+                is_read_only: |view, sha| view.is_no_writes_script(sha),
+                write: evalsha,
+            },
             docs: Docs {
                 summary: "Executes a server-side Lua script by SHA1 digest.",
                 syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
@@ -45,7 +51,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2 },
             flags: Flags::NO_SCRIPT,
-            handler: Handler::Write(evalsha_ro),
+            handler: Handler::Script { is_read_only: |_, _| true, write: evalsha_ro },
             docs: Docs {
                 summary: "Executes a read-only server-side Lua script by SHA1 digest.",
                 syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
@@ -58,7 +64,7 @@ pub(super) const FAMILY: Family = Family {
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2 },
             flags: Flags::NO_SCRIPT,
-            handler: Handler::Write(eval_ro),
+            handler: Handler::Script { is_read_only: |_, _| true, write: eval_ro },
             docs: Docs {
                 summary: "Executes a read-only server-side Lua script.",
                 syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
@@ -181,7 +187,7 @@ fn run_cached(tx: &mut Txn<'_>, mut args: Args<'_>, read_only: bool) -> Result<R
         return Err(unknown()); // whatever else is wrong
     }
     let (keys, rest) = keys_and_rest(&mut args)?;
-    let (sha, body) = tx.cached_script(sha).ok_or_else(unknown)?;
+    let (sha, body) = tx.cached_script(sha, read_only).ok_or_else(unknown)?;
     tx.run_script((&sha, &body), (keys, rest), read_only)
 }
 
@@ -193,7 +199,6 @@ fn evalsha(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     run_cached(tx, args, false)
 }
 
-// No reads to the table: a read has no interpreter, and what a script uses up is to be the same on every replica.
 fn evalsha_ro(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     run_cached(tx, args, true)
 }

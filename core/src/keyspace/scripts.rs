@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::Keyspace;
-use crate::scripts::ScriptSha;
+use crate::scripts::{LocalScripts, ScriptSha};
 use crate::undo::Undo;
 
 impl Keyspace {
@@ -28,6 +28,7 @@ impl Keyspace {
     }
 
     pub(crate) fn flush_scripts(&mut self) {
+        self.local_scripts = LocalScripts::default(); // a rollback does not restore it: NOSCRIPT is always a safe reply
         let scripts = core::mem::take(&mut self.scripts);
         self.undo.push(Undo::ScriptsFlushed(Box::new(scripts)));
     }

@@ -17,6 +17,7 @@ mod no_ops;
 mod pubsub;
 mod random;
 mod replies;
+mod script_reads;
 mod stream;
 mod table;
 mod touched;

@@ -31,13 +31,13 @@ const MEANT: &[(&str, &str, &str)] = &[
     ("SUBSCRIBE", "write", SUBSCRIPTIONS),
     ("SUNSUBSCRIBE", "write", SUBSCRIPTIONS),
     ("UNSUBSCRIBE", "write", SUBSCRIPTIONS),
-    ("EVAL_RO", "write", "an interpreter is at hand at apply only"),
-    ("EVAL_RO", "readonly", "an interpreter is at hand at apply only"),
-    ("EVALSHA_RO", "write", "an interpreter is at hand at apply only"),
-    ("EVALSHA_RO", "readonly", "an interpreter is at hand at apply only"),
+    ("EVAL_RO", "write", LOGGED_READ_ONLY),
+    ("EVAL_RO", "readonly", LOGGED_READ_ONLY),
+    ("EVALSHA_RO", "write", LOGGED_READ_ONLY),
+    ("EVALSHA_RO", "readonly", LOGGED_READ_ONLY),
     ("FCALL", "write", "a script may write, and must be the same on every replica"),
-    ("FCALL_RO", "write", "an interpreter is at hand at apply only"),
-    ("FCALL_RO", "readonly", "an interpreter is at hand at apply only"),
+    ("FCALL_RO", "write", LOGGED_READ_ONLY),
+    ("FCALL_RO", "readonly", LOGGED_READ_ONLY),
     ("FUNCTION|DUMP", "readonly", "what is no write is a read here"),
     ("FUNCTION|HELP", "readonly", "what is no write is a read here"),
     ("FUNCTION|KILL", "readonly", "what is no write is a read here"),
@@ -55,6 +55,7 @@ const MEANT: &[(&str, &str, &str)] = &[
     ("XINFO|HELP", "readonly", "what is no write is a read here"),
 ];
 
+const LOGGED_READ_ONLY: &str = "in the log it runs on every replica, as other scripts do";
 const SUBSCRIPTIONS: &str = "subscriptions are part of the state, and messages go by the log";
 /// Commands that never answer anything but an error.
 const ONLY_REFUSE: [&str; 2] = ["FUNCTION|KILL", "SCRIPT|KILL"];

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 use steadfast_core::error::ReplyError;
+use steadfast_core::script_report::CallCount;
 
 /// Bounds of what is told apart, in nanoseconds, and in how many digits: as Redis has them, so that percentiles are the same.
 const NANOS_MAX: u64 = 1_000_000_000;
@@ -140,6 +141,14 @@ impl Commands {
         if is_tracking {
             own.times.get_or_insert_with(Times::new).note(nanos);
         }
+    }
+
+    /// Counts a script's calls of one command. They are not timed, because the state machine has no clock.
+    pub(super) fn count_script_calls(&mut self, count: &CallCount) {
+        let own = self.of(count.name);
+        own.calls += count.calls;
+        own.failed += count.failed;
+        own.rejected += count.rejected;
     }
 
     pub(super) fn refuse(&mut self, name: &'static str) {

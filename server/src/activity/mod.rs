@@ -9,6 +9,7 @@ mod latency;
 mod monitor;
 mod rates;
 mod saves;
+mod script_log;
 mod slowlog;
 mod words;
 
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use steadfast_core::commands::Flags;
 use steadfast_core::error::ReplyError;
+use steadfast_core::script_report::ScriptReport;
 
 use crate::client::Client;
 use crate::config::Watching;
@@ -26,6 +28,7 @@ pub(crate) use commands::{CommandFigures, Commands};
 pub(crate) use latency::{Latency, Sample};
 pub(crate) use rates::{Rate, Traffic};
 pub(crate) use saves::Saves;
+use script_log::ScriptLog;
 pub(crate) use slowlog::Slowlog;
 
 /// See the file's head.
@@ -59,6 +62,7 @@ pub struct Activity {
     wall_offset_us: u64,
     /// A command that takes fewer nanoseconds is of no interest but for its figures.
     interest: u64,
+    script_log: ScriptLog,
 }
 
 /// A command that runs, as its table has it.
@@ -96,6 +100,7 @@ impl Activity {
             running: None,
             wall_offset_us: 0,
             interest: 0,
+            script_log: ScriptLog::default(),
         };
         activity.set_wall(now, wall_ms);
         activity.configure(watching);
@@ -160,6 +165,18 @@ impl Activity {
         if !self.monitors.is_empty() {
             self.show(client, finished, now, limits);
         }
+    }
+
+    /// Counts the calls of a script that has just finished, shows them to monitors, and writes its lines to the log.
+    pub(crate) fn report_script(
+        &mut self,
+        report: &ScriptReport,
+        now: Duration,
+        limits: OutputLimits,
+    ) {
+        report.counts().iter().for_each(|count| self.commands.count_script_calls(count));
+        self.show_called(report.calls(), now, limits);
+        self.script_log.write(report, now);
     }
 
     /// Whether anybody wants to see the words of a command that took so long.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use steadfast_core::commands::Flags;
 use steadfast_core::reply::Reply;
-use steadfast_core::telling::ScriptCall;
+use steadfast_core::script_report::ScriptCall;
 
 use super::{Activity, Finished, words};
 use crate::client::Client;
@@ -50,7 +50,7 @@ impl Activity {
     }
 
     /// What a script has called, behind the script.
-    pub(crate) fn show_called(&self, called: &[ScriptCall], now: Duration, limits: OutputLimits) {
+    pub(super) fn show_called(&self, called: &[ScriptCall], now: Duration, limits: OutputLimits) {
         for (db, argv) in called {
             self.tell((*db, "lua"), argv.iter().map(Vec::as_slice), now, limits);
         }

@@ -101,6 +101,8 @@ pub trait NodeFacts {
     fn configure(&mut self, config: Config) -> Result<(), String>;
     /// The state.
     fn machine(&self) -> &StateMachine;
+    /// Bytes that the Lua engine holds between scripts.
+    fn lua_bytes(&self) -> usize;
     /// What replication publishes.
     fn status(&self) -> &Status;
     /// Own id.

@@ -2,7 +2,7 @@
 //! goes by. What the process takes in all is `used_memory_rss`.
 
 use super::eviction::Eviction;
-use super::{Asked, Fields, Value};
+use super::{Asked, Fields, Value, human};
 use crate::commands::NodeFacts;
 use crate::process::Usage;
 use crate::session::Session;
@@ -22,6 +22,8 @@ pub(crate) struct Memory {
     pub(crate) scripts: u64,
     /// Libraries of functions.
     pub(crate) libraries: u64,
+    /// The Lua engine, between scripts.
+    lua: u64,
     /// Clients' connections.
     pub(crate) clients: u64,
     /// What the process has; 0 if nobody knows.
@@ -43,6 +45,7 @@ impl Memory {
             keys: holdings.keys,
             scripts: holdings.script_bytes,
             libraries: holdings.library_bytes,
+            lua: node.lua_bytes() as u64,
             clients: node.connections(session).bytes as u64,
             resident: usage.resident_bytes,
             startup: node.activity().startup_bytes,
@@ -100,17 +103,17 @@ pub(super) fn memory(asked: Asked<'_>, out: &mut Fields) {
     out.put("allocator_resident", memory.resident);
     out.put("allocator_muzzy", 0);
     out.put_bytes("total_system_memory", memory.total);
-    // A script's interpreter goes with it.
-    out.put("used_memory_lua", 0);
-    out.put("used_memory_vm_eval", 0);
-    out.put("used_memory_lua_human", "0B");
+    // Scripts and functions share one engine, which is reported as that of scripts.
+    out.put("used_memory_lua", memory.lua);
+    out.put("used_memory_vm_eval", memory.lua);
+    out.put("used_memory_lua_human", human(memory.lua));
     out.put("used_memory_scripts_eval", memory.scripts);
     let holdings = node.machine().holdings();
     out.put("number_of_cached_scripts", holdings.scripts);
     out.put("number_of_functions", holdings.functions);
     out.put("number_of_libraries", holdings.libraries);
     out.put("used_memory_vm_functions", 0);
-    out.put_bytes("used_memory_vm_total", 0);
+    out.put_bytes("used_memory_vm_total", memory.lua);
     out.put("used_memory_functions", memory.libraries);
     out.put_bytes("used_memory_scripts", memory.scripts + memory.libraries);
     out.put_bytes("maxmemory", eviction.maxmemory);

@@ -18,9 +18,7 @@ use crate::process::Usage;
 use crate::session::Session;
 
 pub(crate) use memory::Memory;
-
-/// The Redis release whose behaviour clients may expect.
-pub(crate) const REDIS_VERSION: &str = "7.4.1";
+pub(crate) use steadfast_core::commands::REDIS_VERSION;
 
 /// What a field says.
 #[derive(Debug, Clone, PartialEq)]

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::touched::Touched;
 use steadfast_replication::ports::Clock;
 
 use super::{Mail, keys_read};
@@ -31,11 +32,25 @@ impl<C: Clock> Shell<C> {
     /// A client that tracks has been answered a read.
     #[cold]
     pub(crate) fn remember_read(&mut self, client: &Rc<Client>, argv: &[&[u8]]) {
+        self.remember_keys(client, keys_read(argv));
+    }
+
+    /// Remembers the keys that a read-only script of a tracking client has read. Call it after the script's reply.
+    pub(crate) fn remember_script_reads(&mut self, client: &Client, touched: &Touched) {
+        self.remember_keys(client, touched.keys.iter().map(|touch| &*touch.key));
+        if touched.is_everything {
+            // The script has read more keys than were recorded, so the client must not cache its reply.
+            let mail = mail!(self);
+            mail.send(mail.write(client.id, None));
+        }
+    }
+
+    fn remember_keys<'k>(&mut self, client: &Client, keys: impl IntoIterator<Item = &'k [u8]>) {
         if !self.tracking.has(client.id) {
             return; // no more
         }
         let limits @ (_, bytes_max) = self.table_limits();
-        for key in keys_read(argv) {
+        for key in keys {
             self.tracking.table.add(key, client.id);
             if self.tracking.table.memory_bytes() > bytes_max {
                 self.tracking.make_room((0, bytes_max), usize::MAX, &mail!(self));

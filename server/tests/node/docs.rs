@@ -191,6 +191,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("SSUBSCRIBE", "every node serves every shard channel"),
     ("SUBSCRIBE", SUBSCRIPTIONS),
     ("SCAN", "in another order, which is the same on every node"),
+    (
+        "SCRIPT|EXISTS",
+        "answers 0 for a script that came by EVAL_RO alone and is not flagged `no-writes`, because EVALSHA cannot run it",
+    ),
     ("SCRIPT|FLUSH", "SYNC and ASYNC are the same"),
     (
         "SCRIPT|LOAD",
@@ -251,11 +255,12 @@ const SUBSCRIPTIONS: &str =
 const WHOLE_CLUSTER: &str = "of the whole cluster";
 
 const SCRIPTS: &str = "is stopped by a budget of instructions and memory, and then writes nothing, instead of by time; of the node's \
-    commands only SELECT can be called (not INFO, LASTSAVE, COMMAND); tables whose keys are objects have no order; settings of `cjson` \
-    last as long as the script; `cjson` nests 1,000 deep when it encodes and 3,000 when it decodes, whatever is set; `redis.log` and \
-    `redis.set_repl` have no effect; `os.clock` counts instructions";
+    commands only SELECT, INFO, LASTSAVE and WAIT can be called, with replies that are equal on every replica (docs/consistency.md); \
+    tables whose keys are objects have no order; settings of `cjson` \
+    last as long as the script; `cjson` nests 1,000 deep when it encodes and 3,000 when it decodes, whatever is set; \
+    `redis.set_repl` has no effect; `os.clock` counts instructions";
 
-const RO_SCRIPTS: &str = "goes through the log as EVAL does, and is stopped as that is";
+const RO_SCRIPTS: &str = "runs on the node that was asked, which caches the script for itself (docs/consistency.md); for the rest as EVAL";
 
 const FUNCTIONS: &str = "the library's code runs anew for each call, so that its local variables are as they were when it was loaded: what a \
     function is to remember belongs into keys; for the rest as EVAL";
@@ -278,7 +283,8 @@ fn rows() -> Vec<Row> {
     let mut rows = Vec::new();
     for family in commands::FAMILIES {
         rows.extend(family.commands.iter().map(|spec| {
-            let runs = if spec.is_write() { "write" } else { "read" };
+            let runs =
+                if spec.is_write() && !spec.name.ends_with("_RO") { "write" } else { "read" };
             row(family.group, spec, runs)
         }));
     }

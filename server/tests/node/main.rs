@@ -32,6 +32,7 @@ mod recover;
 mod reference;
 mod restore;
 mod runbook;
+mod script_reads;
 mod settings;
 mod snapshots;
 mod started_as_redis;

@@ -121,11 +121,11 @@ fn a_start_can_be_broken_off() {
     assert_eq!(node.client().call(&["DBSIZE"]).expect("it serves"), Reply::Int(5000));
 }
 
-/// Runs a read-only script that costs about `seconds` by the work count. SCAN is charged for all hash slots, but it returns at once here.
+/// Runs a logged script that costs about `seconds` by the work count. SCAN is charged for all hash slots, but it returns at once here.
 fn run_expensive_script(client: &mut Client, seconds: u32) {
     let script =
         "redis.call('SELECT', 1) for i = 1, 12000 * ARGV[1] do redis.call('SCAN', 0) end return 1";
-    let reply = client.call(&["EVAL_RO", script, "0", &seconds.to_string()]);
+    let reply = client.call(&["EVAL", script, "0", &seconds.to_string()]);
     assert_eq!(reply.expect("the node serves"), Reply::Int(1));
 }
 

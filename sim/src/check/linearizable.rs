@@ -170,7 +170,7 @@ fn keys_of(call: &Argv) -> Vec<&Vec<u8>> {
         Some(b"MGET" | b"DEL" | b"EXISTS" | b"UNLINK" | b"TOUCH") => words().collect(),
         Some(b"MSET" | b"MSETNX") => words().step_by(2).collect(),
         Some(b"RENAME" | b"RENAMENX" | b"COPY") => words().take(2).collect(),
-        Some(b"EVAL" | b"EVALSHA") => {
+        Some(b"EVAL" | b"EVALSHA" | b"EVAL_RO") => {
             let keys = call.get(2).and_then(|count| number(count)).unwrap_or(0);
             words().skip(2).take(keys as usize).collect()
         }
@@ -181,7 +181,8 @@ fn keys_of(call: &Argv) -> Vec<&Vec<u8>> {
 
 /// Whether this judge knows what a call does.
 fn is_judged(call: &Argv) -> bool {
-    let known: [&[u8]; 24] = [
+    let known: [&[u8]; 25] = [
+        b"EVAL_RO",
         b"GET",
         b"SET",
         b"GETSET",
@@ -222,7 +223,7 @@ fn run(state: &mut State, call: &Argv) -> Value {
     };
     let Some((name, words)) = call.split_first() else { return Value::Nil };
     match (name.as_slice(), words) {
-        (b"GET", [key]) => get(state, key),
+        (b"GET", [key]) | (b"EVAL_RO", [_, _, key]) => get(state, key),
         (b"MGET", keys) => Value::Array(keys.iter().map(|key| get(state, key)).collect()),
         (b"STRLEN", [key]) => Value::Int(state.get(key).map_or(0, |value| value.len() as i64)),
         (b"EXISTS" | b"TOUCH", keys) => {

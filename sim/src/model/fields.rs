@@ -17,10 +17,11 @@ pub fn item_of(hash: &[u8], field: &[u8]) -> Vec<u8> {
     [field, b" of ", hash].concat()
 }
 
-/// A command on fields as one on their items: mostly the one that does the same with keys.
+/// A command on fields as one on their items: mostly the one that does the same with keys. The read-only script becomes its `GET`.
 pub fn on_items(call: &Argv) -> Cow<'_, Argv> {
     let words: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();
     let (name, hash, fields): (&[u8], &[u8], &[&[u8]]) = match words.as_slice() {
+        [b"EVAL_RO", _, _, key] => return Cow::Owned(vec![b"GET".to_vec(), key.to_vec()]),
         [b"HGET", hash, fields @ ..] => (b"GET", hash, fields),
         [b"HMGET", hash, fields @ ..] => (b"MGET", hash, fields),
         [b"HEXISTS", hash, fields @ ..] => (b"EXISTS", hash, fields),

@@ -77,6 +77,9 @@ pub const RUNAWAY: &str = "
         end
     ";
 
+/// Reads one key. It is sent by `EVAL_RO`, and the checkers treat it as a `GET`.
+pub const GET: &str = "return redis.call('get', KEYS[1])";
+
 /// Writes a number that it draws by chance. The model does not follow: such keys are judged by nothing but that all replicas
 /// hold the same.
 pub const RANDOM: &str = "

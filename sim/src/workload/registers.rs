@@ -3,6 +3,7 @@
 
 use crate::draw::Draws;
 use crate::history::Request;
+use crate::model::scripts;
 use crate::value::argv;
 
 use super::{Mix, Work};
@@ -59,6 +60,7 @@ fn key(draws: &mut Draws) -> Vec<u8> {
 pub fn request(mix: &Mix, draws: &mut Draws, value: &[u8]) -> Request {
     let (key, other) = (key(draws), key(draws));
     let number = draws.between(0, 12);
+    let is_by_script = number.is_multiple_of(4);
     let offset = (number * mix.far_bytes.max(1)).to_string();
     let number = number.to_string();
     let number = number.as_bytes();
@@ -92,6 +94,7 @@ pub fn request(mix: &Mix, draws: &mut Draws, value: &[u8]) -> Request {
             argv([b"GET", &key]),
         ]),
         "DISCARD" => Request::Discarded(vec![argv([b"SET", &key, value]), argv([b"GET", &key])]),
+        _ if is_by_script => Request::command([b"EVAL_RO", scripts::GET.as_bytes(), b"1", &key]),
         _ => Request::command([b"GET", &key]),
     }
 }

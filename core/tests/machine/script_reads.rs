@@ -1,0 +1,162 @@
+//! Read-only scripts that one node runs alone: they must never change the replicated state.
+
+use steadfast_core::commands::resolve;
+use steadfast_core::entry::push_transaction;
+use steadfast_core::pubsub::Subscriber;
+use steadfast_core::script::sha1_hex;
+use steadfast_core::script_reads::{ScriptRead, ScriptReadOutcome};
+use steadfast_core::stamp::UnixMillis;
+use steadfast_lua::Engine;
+
+use crate::world::{CLIENT, NO_LIMIT, NODE, Net, START, Words, World, show, words};
+
+const NO_SCRIPT: &str = "-NOSCRIPT No matching script. Please use EVAL.";
+const GET: &str = "return redis.call('GET', 'key')";
+const FLAGGED_GET: &str = "#!lua flags=no-writes\nreturn redis.call('GET', 'key')";
+
+fn lua_world() -> World {
+    let mut world = World::with(Net::around(|| Box::new(Engine::new())));
+    world.say("SET key value");
+    world
+}
+
+fn sha(body: &str) -> String {
+    String::from_utf8_lossy(&sha1_hex(body.as_bytes())).into_owned()
+}
+
+fn command(name: &str, script: &str) -> Words {
+    vec![name.into(), script.into(), b"0".to_vec()]
+}
+
+/// Runs a script command as a read when the clock is `ahead` of the log, and checks that the state stays the same.
+fn read_ahead(world: &mut World, name: &str, script: &str, ahead: u64) -> String {
+    let argv = [name.as_bytes(), script.as_bytes(), b"0"];
+    let read = ScriptRead {
+        spec: resolve(&argv).expect("the command exists"),
+        argv: &argv,
+        db: 0,
+        clock: UnixMillis(world.now + ahead),
+        seed: 1,
+        caller: Subscriber { node: NODE, client: CLIENT },
+        by: None,
+    };
+    let before = world.machine.digest();
+    let outcome = world.machine.read_script(&read, false, &mut world.net);
+    assert_eq!(world.machine.digest(), before, "{name} {script}");
+    match outcome {
+        ScriptReadOutcome::Done(script) => show(&script.reply),
+        ScriptReadOutcome::AwaitStamp(stamp) => format!("await {}", stamp.0 - START),
+        ScriptReadOutcome::MayWrite => "may write".to_owned(),
+    }
+}
+
+fn read(world: &mut World, name: &str, script: &str) -> String {
+    read_ahead(world, name, script, 0)
+}
+
+/// Only scripts that cannot write run as reads, and they cannot publish either.
+#[test]
+fn only_read_only_scripts_run_as_reads() {
+    let mut world = lua_world();
+    assert_eq!(read(&mut world, "EVAL_RO", GET), "value");
+    assert_eq!(read(&mut world, "EVAL", FLAGGED_GET), "value");
+    assert_eq!(read(&mut world, "EVAL", GET), "may write");
+    assert_eq!(read(&mut world, "FCALL", "missing"), "may write");
+    for call in ["'DEL', 'key'", "'PUBLISH', 'channel', 1", "'SPUBLISH', 'channel', 1"] {
+        let reply = read(&mut world, "EVAL_RO", &format!("return redis.call({call})"));
+        assert!(reply.starts_with("-ERR Write commands are not allowed"), "{reply}");
+    }
+    // A miss is a notification, which only the log may publish.
+    world.say("CONFIG SET notify-keyspace-events Em");
+    world.say("SUBSCRIBE __keyevent@0__:keymiss");
+    assert!(world.machine.hears_misses());
+    assert_eq!(read(&mut world, "EVAL_RO", "return redis.call('GET', 'missing')"), "Nil");
+    assert!(world.run(0, &[words("SET other 1")]).messages.is_empty());
+}
+
+/// `SCRIPT EXISTS` says whether `EVALSHA` would work, and `SCRIPT FLUSH` empties the node's own cache too.
+#[test]
+fn the_local_cache_serves_only_read_only_calls() {
+    let mut world = lua_world();
+    let (plain, flagged) = (sha(GET), sha(FLAGGED_GET));
+    assert_eq!(read(&mut world, "EVALSHA_RO", &plain), NO_SCRIPT);
+    read(&mut world, "EVAL_RO", GET);
+    read(&mut world, "EVAL", FLAGGED_GET);
+    assert_eq!(read(&mut world, "EVALSHA_RO", &plain), "value");
+    assert_eq!(read(&mut world, "EVALSHA", &flagged), "value");
+    assert_eq!(read(&mut world, "EVALSHA", &plain), "may write");
+    assert_eq!(world.say(&format!("EVALSHA {plain} 0")), NO_SCRIPT);
+    assert_eq!(world.read(&format!("SCRIPT EXISTS {plain} {flagged}")), "[:0 :1]");
+    world.say("SCRIPT FLUSH");
+    assert_eq!(read(&mut world, "EVALSHA_RO", &plain), NO_SCRIPT);
+    assert_eq!(world.read(&format!("SCRIPT EXISTS {flagged}")), "[:0]");
+}
+
+/// A transaction can use a script that only its own node has. The script's work must not count against the budget that all replicas share.
+#[test]
+fn a_local_script_in_a_transaction_keeps_replicas_equal() {
+    let expensive =
+        "redis.call('SELECT', 1) for i = 1, 36000 do redis.call('SCAN', 0) end return 1";
+    let (mut world, mut replica) = (lua_world(), lua_world());
+    replica.deaf = true;
+    read(&mut world, "EVAL", FLAGGED_GET);
+    assert_eq!(read(&mut world, "EVAL_RO", expensive), ":1");
+    let expensive = command("EVALSHA_RO", &sha(expensive));
+    let calls = [
+        words("SET key new"),
+        command("EVALSHA", &sha(FLAGGED_GET)),
+        expensive.clone(),
+        expensive,
+        words("SET last 1"),
+    ];
+    let calls = calls.map(|call| (0, call));
+    assert_eq!(world.exec(&[], &calls), "[Ok new :1 :1 Ok]");
+    let mut batch = Vec::new();
+    push_transaction(&mut batch, CLIENT, NO_LIMIT, &[], &calls);
+    let proposal = replica.parcel(&batch);
+    replica.entry(&[proposal]);
+    assert_eq!(world.snapshot(), replica.snapshot());
+}
+
+/// The local cache is bounded by count and by size, and keeps the scripts that are in use.
+#[test]
+fn the_local_cache_is_bounded() {
+    let mut world = World::new();
+    read(&mut world, "EVAL_RO", "PING");
+    for number in 0..600 {
+        read(&mut world, "EVAL_RO", &format!("ECHO {number}"));
+        assert_eq!(read(&mut world, "EVALSHA_RO", &sha("PING")), "+PONG");
+    }
+    assert_eq!(world.machine.holdings().scripts, 500);
+    assert_eq!(read(&mut world, "EVALSHA_RO", &sha("ECHO 0")), NO_SCRIPT);
+    for length in [1 << 20, 3 << 19, 3 << 20] {
+        assert_eq!(read(&mut world, "EVAL_RO", &format!("PING{}", " ".repeat(length))), "+PONG");
+        assert!(world.machine.holdings().script_bytes <= 2 << 20);
+    }
+}
+
+/// A script does not see a key that has expired by the clock, and does not report it missing before the log has expired it.
+#[test]
+fn a_script_waits_for_the_log_to_expire_a_key() {
+    let mut world = lua_world();
+    world.say("PEXPIRE key 100");
+    let hits = world.machine.lookups().hits;
+    assert_eq!(read_ahead(&mut world, "EVAL_RO", "return redis.call('PTTL', 'key')", 40), ":60");
+    assert_eq!(read_ahead(&mut world, "EVAL_RO", GET, 100), "await 100");
+    assert_eq!(world.machine.lookups().hits, hits + 1, "a discarded run counts no lookups");
+    world.now += 100;
+    world.say("PING");
+    assert_eq!(read(&mut world, "EVAL_RO", GET), "Nil");
+}
+
+/// A read-only script uses the node's budget for reads, and a panic becomes its error reply.
+#[test]
+fn failures_of_a_script_read_are_contained() {
+    let mut world = World::new();
+    world.say("SETRANGE large 1000000 x");
+    world.machine.limit_reads(100_000);
+    assert!(read(&mut world, "EVAL_RO", "GET large").starts_with("-OOM the read"));
+    assert!(read(&mut world, "EVAL_RO", "PING; !panic").starts_with("-ERR internal error"));
+    assert_eq!(world.machine.statistics().contained_panics, 1);
+    assert_eq!(read(&mut world, "EVAL_RO", "STRLEN large"), ":1000001");
+}

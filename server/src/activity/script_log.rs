@@ -1,0 +1,87 @@
+//! Writes the lines of `redis.log` to this node's log, at a bounded rate.
+
+use std::time::Duration;
+
+use steadfast_core::script_report::ScriptReport;
+use tracing::Level;
+
+/// Lines that all scripts together may write per [`WINDOW`].
+const LINES_PER_WINDOW_MAX: u32 = 1000;
+const WINDOW: Duration = Duration::from_secs(1);
+
+/// Limits the rate at which scripts write to the log.
+#[derive(Debug, Default)]
+pub(super) struct ScriptLog {
+    window_end: Duration,
+    /// Lines since the window began, including the dropped ones.
+    lines: u32,
+}
+
+impl ScriptLog {
+    /// Writes the lines of a script that has ended at `now`.
+    pub(super) fn write(&mut self, report: &ScriptReport, now: Duration) {
+        for (level, message) in report.log_lines() {
+            if is_enabled(*level) && self.admits_line(now) {
+                write_line(*level, &printable(message));
+            }
+        }
+        for (level, count) in report.dropped_log_lines() {
+            if is_enabled(level) && self.admits_line(now) {
+                write_line(
+                    level,
+                    &format!("dropped {count} more lines of redis.log from the same script"),
+                );
+            }
+        }
+    }
+
+    fn admits_line(&mut self, now: Duration) -> bool {
+        if now >= self.window_end {
+            *self = Self { window_end: now + WINDOW, lines: 0 };
+        }
+        self.lines = self.lines.saturating_add(1);
+        if self.lines == LINES_PER_WINDOW_MAX + 1 {
+            tracing::warn!(
+                "scripts have logged {LINES_PER_WINDOW_MAX} lines within a second; dropping their lines for the rest of it"
+            );
+        }
+        self.lines <= LINES_PER_WINDOW_MAX
+    }
+}
+
+fn is_enabled(level: u8) -> bool {
+    match level {
+        0 => tracing::enabled!(Level::TRACE),
+        1 => tracing::enabled!(Level::DEBUG),
+        2 => tracing::enabled!(Level::INFO),
+        _ => tracing::enabled!(Level::WARN),
+    }
+}
+
+fn write_line(level: u8, line: &str) {
+    match level {
+        0 => tracing::trace!("{line}"),
+        1 => tracing::debug!("{line}"),
+        2 => tracing::info!("{line}"),
+        _ => tracing::warn!("{line}"),
+    }
+}
+
+/// Replaces control characters with spaces, so that a message stays on one line.
+fn printable(message: &[u8]) -> String {
+    String::from_utf8_lossy(message).replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Lines over the limit are dropped until the window ends.
+    #[test]
+    fn the_rate_of_script_lines_is_bounded() {
+        let mut log = ScriptLog::default();
+        let mut admitted =
+            |millis| (0..1500).filter(|_| log.admits_line(Duration::from_millis(millis))).count();
+        assert_eq!([admitted(0), admitted(999), admitted(1000)], [1000, 0, 1000]);
+    }
+}

@@ -1,0 +1,27 @@
+//! Access to the read at the head of a client's reply queue, for read-only scripts, which run while the queue is not borrowed.
+
+use super::{Line, Place, WaitingRead};
+
+impl Line {
+    /// The read at the head of the queue, if there is one.
+    pub(crate) fn head_read(&mut self) -> Option<&mut WaitingRead> {
+        match self.places.front_mut()? {
+            Place::Read(read) => Some(read),
+            Place::Ready(_) | Place::Batched { .. } => None,
+        }
+    }
+
+    /// Hands the read at the head of the queue to `batch` with its ticket. Its reply then comes from the log.
+    pub(crate) fn batch_head_read(&mut self, batch: impl FnOnce(u64, &WaitingRead)) {
+        let Some(place) = self.places.front_mut() else { return };
+        let Place::Read(read) = place else { return };
+        batch(self.first, read);
+        if read.is_kept {
+            self.kept.push_front(self.first);
+        }
+        self.read_bytes -= read.memory_bytes();
+        *place = Place::Batched { protocol: read.protocol, exec: None };
+        self.reads -= 1;
+        self.batched += 1;
+    }
+}
