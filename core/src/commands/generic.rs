@@ -494,7 +494,7 @@ fn about_expiry<'a>(
     Ok(Reply::Int(match facts {
         None => -2,
         Some(KeyFacts { expires_at: None, .. }) => -1,
-        Some(KeyFacts { expires_at: Some(at), .. }) => tell(at, view.now()),
+        Some(KeyFacts { expires_at: Some(at), .. }) => tell(at, view.clock()),
     }))
 }
 

@@ -301,6 +301,7 @@ fn a_key_ends_at_its_deadline() {
     world.say("SET b 1");
     assert_eq!(world.machine.next_deadline(), Some(UnixMillis(START + 100)));
     assert_eq!(world.read_at(START + 99, "GET a"), "1");
+    assert_eq!(world.read_at(START + 99, "PTTL a"), ":1", "it counts down between entries");
     assert_eq!(world.read_at(START + 100, "GET a"), "await 100");
     assert_eq!(world.read_at(START + 100, "EXISTS b"), ":1");
     assert_eq!(world.read_at(START + 100, "KEYS *"), "await 100");
