@@ -19,7 +19,6 @@ use std::{io, ptr};
 use dlmalloc::Dlmalloc;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::mm::{MapFlags, ProtFlags, mmap};
-use rustix::param::page_size;
 
 use super::allocator::release_memory;
 
@@ -353,4 +352,10 @@ mod tests {
             allocator.dealloc(block, layout(4 << 20));
         }
     }
+}
+
+/// `rustix` finds the page size in a way that crashes under Valgrind, which counts the instructions of this allocator.
+fn page_size() -> usize {
+    // SAFETY: `sysconf` has no preconditions.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
 }
