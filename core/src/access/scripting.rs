@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use super::{Txn, sha_key};
 use crate::acl::{Asked, Attempt, Context};
-
 use crate::canary::{Canary, is_planted};
 use crate::commands::{
     CommandSpec, Flags, Group, Keys, OF_GATEWAYS, Renamed, SELECT, UNKNOWN_IN_SCRIPT, group_of,
@@ -135,7 +134,6 @@ impl Txn<'_> {
             }
         };
         self.keyspace.end_script(request);
-
         reply
     }
 

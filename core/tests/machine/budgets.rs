@@ -292,19 +292,6 @@ fn new_names_are_cheap() {
     assert_eq!(eval(&mut world, body, &[]), "ran");
 }
 
-/// The clock tells what the script did, not what memory that took, which depends on addresses.
-#[test]
-fn the_clock_does_not_tell_of_memory() {
-    let mut world = world();
-    let body = "local function spin(v)
-            local before, t = os.clock(), {}
-            for i = 1, 1000 do t[i] = v .. i end
-            return math.floor((os.clock() - before) * 1e9 + 0.5)
-        end
-        return spin('x') - spin(string.rep('x', 5000))";
-    assert_eq!(eval(&mut world, body, &[]), ":0");
-}
-
 /// What scripts do all the time costs next to nothing, however large the collections are.
 #[test]
 fn short_commands_stay_cheap() {

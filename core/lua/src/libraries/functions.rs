@@ -43,7 +43,9 @@ fn register(arguments: Arguments<'_>) -> Result<Results<'_>> {
             (Some(named), _, 1) => read_named(lua, named)?,
             (Some(name), Some(callback), 2) => read_positional(lua, name, callback)?,
             _ => {
-                return Err(reply_error("ERR wrong number of arguments to redis.register_function"));
+                return Err(reply_error(
+                    "ERR wrong number of arguments to redis.register_function",
+                ));
             }
         };
     lua.meter().charge(name.bytes().len() as u64);
