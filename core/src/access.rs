@@ -31,6 +31,7 @@ use crate::pubsub::{Kind, Subscriber};
 use crate::record::{CollectionRef, ItemRef, NEVER, Value, ValueRef};
 use crate::reply::Reply;
 use crate::script::ScriptEngine;
+use crate::script_monitor::ScriptMonitor;
 use crate::scripts::ScriptSha;
 use crate::settings::Settings;
 use crate::stamp::UnixMillis;
@@ -371,6 +372,9 @@ pub struct Txn<'a> {
     by: Option<By<'a>>,
     /// The interpreter; lent to a script while it runs.
     engine: Option<&'a mut dyn ScriptEngine>,
+    monitor: &'a mut dyn ScriptMonitor,
+    /// The command as the client sent it, for the monitor.
+    command: &'a [&'a [u8]],
     script: ScriptRun,
     arguments: Arguments,
     /// Set for a read-only script that only this node runs: log time by the node's estimate.
@@ -398,6 +402,7 @@ impl<'a> Txn<'a> {
         now: UnixMillis,
         (seed, caller, by): (u64, Subscriber, Option<By<'a>>),
         engine: &'a mut dyn ScriptEngine,
+        (monitor, command): (&'a mut dyn ScriptMonitor, &'a [&'a [u8]]),
     ) -> Self {
         let script = ScriptRun::default();
         Self {
@@ -408,6 +413,8 @@ impl<'a> Txn<'a> {
             caller,
             by,
             engine: Some(engine),
+            monitor,
+            command,
             script,
             arguments: Arguments::default(),
             local_clock: None,

@@ -22,6 +22,7 @@ pub mod pubsub;
 pub mod rdb;
 pub mod reply;
 pub mod script;
+pub mod script_monitor;
 pub mod script_reads;
 pub mod script_report;
 pub mod scrub;

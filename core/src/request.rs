@@ -16,7 +16,7 @@ use crate::mark::{self, Mark};
 use crate::pubsub::Subscriber;
 use crate::reply::Reply;
 use crate::rng::Rng;
-use crate::script::{ScriptEngine, Surroundings};
+use crate::script::Surroundings;
 use crate::script_reads::ScriptRead;
 use crate::transaction_budget::TransactionBudget;
 use crate::waiters::Waiter;
@@ -291,8 +291,8 @@ impl StateMachine {
         let own = is_planted(Canary::SeedOfReplica).then_some(self.statistics.requests);
         let seed = seed ^ own.unwrap_or(0);
         let keyspace = &mut self.keyspace;
-        let ended = surroundings.contain(&mut |engine: &mut dyn ScriptEngine| {
-            let mut txn = Txn::new(keyspace, db, now, (seed, caller, by), engine);
+        let ended = surroundings.contain(&mut |engine, monitor| {
+            let mut txn = Txn::new(keyspace, db, now, (seed, caller, by), engine, (monitor, argv));
             outcome = Some(txn.run_blocking(spec, argv));
         });
         if !ended {

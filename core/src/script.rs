@@ -7,6 +7,7 @@ use sha1::{Digest, Sha1};
 use crate::error::ReplyError;
 use crate::functions::Function;
 use crate::reply::Reply;
+use crate::script_monitor::ScriptMonitor;
 use crate::words::words;
 
 /// The unit of all work is the instruction. It stands for about 5 ns, whether of the interpreter or of a command.
@@ -150,9 +151,12 @@ pub trait ScriptEngine {
 
 /// What the machine needs of its surroundings while it applies: an interpreter, and a net under panics.
 pub trait Surroundings {
-    /// Runs `work` with the interpreter; answers false if it panicked. With it a panic of one command becomes that command's
+    /// Runs `work` with the interpreter and a monitor; answers false if it panicked. With it a panic of one command becomes that command's
     /// error reply, after its writes were undone, instead of a crash loop of every replica (`std::panic::catch_unwind`).
-    fn contain(&mut self, work: &mut dyn FnMut(&mut dyn ScriptEngine)) -> bool;
+    fn contain(
+        &mut self,
+        work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
+    ) -> bool;
 }
 
 /// What a script, or a function of a library, says of itself.

@@ -134,8 +134,8 @@ impl StateMachine {
             // A panic would skip the script's own `end_script`, and the rest of a transaction would differ on this replica.
             let (mark, request) = (keyspace.mark(), keyspace.begin_script());
             let mut reply = Err(READ_PANICKED);
-            let has_ended = surroundings.contain(&mut |engine| {
-                let txn = Txn::new(keyspace, db, now, (seed, caller, by), engine);
+            let has_ended = surroundings.contain(&mut |engine, monitor| {
+                let txn = Txn::new(keyspace, db, now, (seed, caller, by), engine, (monitor, argv));
                 reply = txn.run_locally(clock, spec, argv);
             });
             debug_assert_eq!(keyspace.mark(), mark, "a read-only script has changed the state");

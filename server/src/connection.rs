@@ -4,6 +4,7 @@
 //! socket, unless its client may be unable to read before it has sent everything (`input`).
 //! A connection that waits with nothing unread has no input buffer: all connections of the thread pass one on.
 
+mod busy;
 mod input;
 mod reader;
 
@@ -19,7 +20,7 @@ use steadfast_core::error::ReplyError;
 use steadfast_core::machine::PREFETCHED_KEYS_MAX;
 use steadfast_core::mark::{self, Mark};
 use steadfast_replication::ports::Clock;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::yield_now;
 
 use crate::activity::Traffic;
@@ -28,8 +29,8 @@ use crate::client::Client;
 use crate::lookahead::{PutOff, reads_key};
 use crate::refusal;
 use crate::resp::{Decoded, Decoder, Limits, TOO_LARGE, likely_keys};
-use crate::session::Ends;
 use crate::shell::{SharedShell, Shell};
+pub(crate) use busy::ConnectionSet;
 use input::{Reading, discard, lend_reader, refuse_request};
 pub(crate) use reader::{READ_BYTES, Reader};
 
@@ -41,23 +42,7 @@ const HOLDS_MAX: u32 = 8;
 /// Arguments of a command that are looked at without allocating.
 const ARGUMENTS_INLINE: usize = 8;
 
-/// Serves one connection to its end.
-pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin, C: Clock>(
-    shell: SharedShell<C>,
-    stream: S,
-    ends: Ends,
-) {
-    let speaks_tls = ends.speaks_tls;
-    let admitted = shell.borrow_mut().admit(ends);
-    let client = match admitted {
-        Ok(client) => client,
-        Err(_) if speaks_tls => return, // to shake hands first is what there is no room for
-        Err(refusal) => return refuse(stream, &refusal).await,
-    };
-    serve_client(shell, stream, client).await;
-}
-
-/// The same for one that was taken on.
+/// Serves the connection of an internal client to its end. Other connections run in a [`ConnectionSet`].
 pub(crate) async fn serve_client<S: AsyncRead + AsyncWrite + Unpin, C: Clock>(
     shell: SharedShell<C>,
     stream: S,
@@ -72,10 +57,13 @@ pub(crate) async fn serve_client<S: AsyncRead + AsyncWrite + Unpin, C: Clock>(
 /// Tells a client that is not taken on why, as Redis does.
 async fn refuse<S: AsyncWrite + Unpin>(mut stream: S, refusal: &ReplyError) {
     use tokio::io::AsyncWriteExt;
-    let text = [b"-", refusal.text(), b"\r\n"].concat();
     // It may be gone already; there is nobody else to tell.
-    let _ = stream.write_all(&text).await;
+    let _ = stream.write_all(&encode_refusal(refusal)).await;
     let _ = stream.shutdown().await;
+}
+
+fn encode_refusal(refusal: &ReplyError) -> Vec<u8> {
+    [b"-", refusal.text(), b"\r\n"].concat()
 }
 
 struct Connection<S, C: Clock> {
@@ -96,6 +84,16 @@ struct Connection<S, C: Clock> {
 impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
     fn new(shell: SharedShell<C>, stream: S, client: Rc<Client>) -> Self {
         let traffic = Rc::clone(&shell.borrow().activity.traffic);
+        Self::with_traffic(shell, stream, client, traffic)
+    }
+
+    /// Creates a connection without borrowing the shell.
+    fn with_traffic(
+        shell: SharedShell<C>,
+        stream: S,
+        client: Rc<Client>,
+        traffic: Rc<Traffic>,
+    ) -> Self {
         Self { shell, client, stream, traffic, reader: None, put_off: None, holds: 0, ended: false }
     }
 
@@ -222,8 +220,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
         let Some(request) = &self.put_off else { return false };
         self.shell.borrow_mut().look_ahead();
         let reader = self.reader.get_or_insert_with(|| lend_reader(&self.shell));
-        ReadBuf::new(reader.room()).put_slice(request.bytes());
-        reader.filled += request.bytes().len();
+        reader.push(request.bytes());
         self.put_off = None;
         true
     }
@@ -437,7 +434,7 @@ mod tests {
     use steadfast_core::reply::Reply;
     use steadfast_core::stamp::{Stamp, UnixMillis};
     use steadfast_replication::gateway::Status;
-    use tokio::io::{DuplexStream, duplex};
+    use tokio::io::{DuplexStream, ReadBuf, duplex};
     use tokio::sync::mpsc;
 
     use super::*;
@@ -446,6 +443,7 @@ mod tests {
     use crate::config::Config;
     use crate::lookahead::KEYS_MIN;
     use crate::resp::Protocol;
+    use crate::session::Ends;
     use crate::surroundings::LuaSurroundings;
     use crate::turns;
 

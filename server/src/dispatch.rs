@@ -641,7 +641,7 @@ fn local_bytes(found: Found, argv: &[&[u8]]) -> usize {
 }
 
 /// Whether this is a line of an HTTP request, which a web page may have had somebody's browser send. The lines behind it may be commands.
-fn is_http(argv: &[&[u8]]) -> bool {
+pub(crate) fn is_http(argv: &[&[u8]]) -> bool {
     let name = argv.first().copied().unwrap_or_default();
     name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
 }
@@ -652,7 +652,7 @@ fn touches_keys(found: Found) -> bool {
         if spec.keys != Keys::None || spec.is_write() && !is_subscription(spec.flags))
 }
 
-fn is_exec(name: &&[u8]) -> bool {
+pub(crate) fn is_exec(name: &&[u8]) -> bool {
     name.eq_ignore_ascii_case(b"EXEC")
 }
 

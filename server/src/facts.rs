@@ -15,7 +15,7 @@ use steadfast_replication::ports::Clock;
 
 use crate::acl_log::{AclLog, Refusals};
 use crate::activity::Activity;
-use crate::budget::Account;
+use crate::budget::{Account, Budget};
 use crate::client::Client;
 use crate::commands::NodeFacts;
 use crate::config::Config;
@@ -32,40 +32,44 @@ const CONNECTION_BYTES: usize = 2 << 10;
 /// The memory of a TLS connection, whose library keeps buffers of its own.
 const TLS_CONNECTION_BYTES: usize = 16 << 10;
 
-impl<C: Clock> Shell<C> {
-    /// Takes a connection on, unless there are too many.
+/// The facts that decide whether a new connection is accepted.
+pub(crate) struct Admission<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) budget: &'a Rc<Budget>,
+    pub(crate) client_count: usize,
+    pub(crate) is_closing: bool,
+    /// Whether the default user needs no password.
+    pub(crate) is_open: bool,
+    /// The error of a node that does not know its ACL users yet.
+    pub(crate) loading: Option<ReplyError>,
+    pub(crate) wall_ms: u64,
+}
+
+impl Admission<'_> {
+    /// Creates the client of a new connection, with the ID `next_id`.
     ///
     /// # Errors
-    /// What the connection is told before it is closed.
-    pub(crate) fn admit(&mut self, ends: Ends) -> Result<Rc<Client>, ReplyError> {
-        self.figures.connections_received += 1;
-        if self.closing || self.clients.len() >= self.config.maxclients {
-            self.figures.connections_rejected += 1;
+    /// The reply that the connection gets before it is closed.
+    pub(crate) fn admit(self, ends: Ends, next_id: &mut u64) -> Result<Rc<Client>, ReplyError> {
+        if self.is_closing || self.client_count >= self.config.maxclients {
             let full = ReplyError::fixed("ERR max number of clients reached");
-            return Err(if self.closing { refusal::shutting_down() } else { full });
+            return Err(if self.is_closing { refusal::shutting_down() } else { full });
         }
         let bytes = if ends.speaks_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
         if !self.budget.admits_connection(bytes) {
-            self.figures.connections_rejected += 1;
             return Err(refusal::NO_MEMORY_FOR_CONNECTION);
         }
-        let is_refused = self.config.protected_mode && !ends.client.is_local() && self.is_open();
-        if is_refused {
-            self.figures.connections_rejected += 1;
-        }
+        let is_refused = self.config.protected_mode && !ends.client.is_local() && self.is_open;
         // Before the users are known there may be passwords.
-        let is_known = self.knows_users();
-        let refusal =
-            is_refused.then(|| if is_known { refusal::PROTECTED } else { self.loading() });
+        let open = self.loading.is_none() && self.is_open;
+        let refusal = is_refused.then(|| self.loading.unwrap_or(refusal::PROTECTED));
         // One that speaks TLS is told so when hands are shaken, and counts as a client until then: else anybody could have us wait for
         // any number.
         if let Some(refusal) = refusal.as_ref().filter(|_| !ends.speaks_tls) {
             return Err(refusal.clone());
         }
-        let id = self.next_client;
-        self.next_client += 1;
-        let open = is_known && self.is_open();
-        let client = self.add_client(Session::new(id, ends, open, self.clock.wall_ms()), bytes);
+        let id = std::mem::replace(next_id, *next_id + 1);
+        let client = new_client(self.budget, Session::new(id, ends, open, self.wall_ms), bytes);
         if let Some(refusal) = refusal {
             let mut line = client.line.borrow_mut();
             line.answer(Protocol::Resp2, &Reply::Error(refusal));
@@ -74,12 +78,38 @@ impl<C: Clock> Shell<C> {
         Ok(client)
     }
 
-    fn add_client(&mut self, session: Session, connection_bytes: usize) -> Rc<Client> {
-        let account = Account::new(&self.budget, session.id, connection_bytes);
-        let client = Rc::new(Client::new(session, account));
-        self.budget.register(&client);
-        self.clients.insert(client.id, Rc::clone(&client));
-        client
+    /// Whether a result of [`Self::admit`] counts as a rejected connection.
+    pub(crate) fn is_rejected(admitted: &Result<Rc<Client>, ReplyError>) -> bool {
+        admitted.as_ref().map_or(true, |client| client.line.borrow().closing)
+    }
+}
+
+fn new_client(budget: &Rc<Budget>, session: Session, connection_bytes: usize) -> Rc<Client> {
+    let account = Account::new(budget, session.id, connection_bytes);
+    let client = Rc::new(Client::new(session, account));
+    budget.register(&client);
+    client
+}
+
+impl<C: Clock> Shell<C> {
+    /// Takes a connection on, unless there are too many.
+    ///
+    /// # Errors
+    /// What the connection is told before it is closed.
+    pub(crate) fn admit(&mut self, ends: Ends) -> Result<Rc<Client>, ReplyError> {
+        let admission = Admission {
+            config: &self.config,
+            budget: &self.budget,
+            client_count: self.clients.len(),
+            is_closing: self.closing,
+            is_open: self.is_open(),
+            loading: (!self.knows_users()).then(|| self.loading()),
+            wall_ms: self.clock.wall_ms(),
+        };
+        let admitted = admission.admit(ends, &mut self.next_client);
+        self.figures.connections_received += 1;
+        self.figures.connections_rejected += u64::from(Admission::is_rejected(&admitted));
+        admitted.inspect(|client| drop(self.clients.insert(client.id, Rc::clone(client))))
     }
 
     /// Takes on the client that is served before all others: it comes from this process, and needs no password.
@@ -88,7 +118,8 @@ impl<C: Clock> Shell<C> {
         let ends = Ends { client: at.into(), own: None, at_sentinel: false, speaks_tls: false };
         let mut session = Session::new(id, ends, true, self.clock.wall_ms());
         session.user = Some(By::NODE_ITSELF.user.into());
-        let client = self.add_client(session, CONNECTION_BYTES);
+        let client = new_client(&self.budget, session, CONNECTION_BYTES);
+        self.clients.insert(id, Rc::clone(&client));
         self.importer = Some(id);
         client
     }

@@ -30,6 +30,7 @@ mod backpressure;
 mod batch;
 mod blocking;
 mod budget;
+mod busy;
 mod client;
 mod client_memory;
 mod connection;
@@ -67,5 +68,5 @@ mod turns;
 mod watching;
 mod wishes;
 
-pub use listeners::{Listeners, Renewal};
+pub use listeners::{Acceptor, Listeners, Renewal};
 pub use run::{Observer, Parts, Placement, RunError, run};

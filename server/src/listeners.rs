@@ -3,16 +3,18 @@
 
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_replication::ports::{Clock, Net};
-use tokio::task::spawn_local;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::busy::Busy;
 use crate::config::{Config, TlsSettings, address};
-use crate::connection;
+use crate::connection::ConnectionSet;
 use crate::run::RunError;
 use crate::session::{Address, Ends};
 use crate::shell::SharedShell;
@@ -26,6 +28,9 @@ const NO_SUCH_FAMILY: i32 = 97;
 pub type Renewal = Box<dyn FnOnce()>;
 /// `Listeners::read_tls`, of whichever network there is.
 pub(crate) type ReadsTls = Box<dyn Fn(&TlsSettings) -> Result<Renewal, String>>;
+
+/// Accepts a waiting connection without the event loop, or fails with `WouldBlock`.
+pub type Acceptor<S> = Box<dyn Fn() -> io::Result<(S, SocketAddr)>>;
 
 /// What clients' network has besides plain TCP. One may have none of it, as the simulator's: then nothing here is asked of it.
 pub trait Listeners: Net {
@@ -53,15 +58,62 @@ pub trait Listeners: Net {
     fn read_tls(&self, _settings: &TlsSettings) -> Result<Renewal, String> {
         Ok(Box::new(|| ()))
     }
+    /// Returns a function that accepts connections of `listener` while a script blocks the event loop.
+    fn acceptor(&self, _listener: &Self::Listener) -> Acceptor<Self::Stream> {
+        Box::new(|| Err(io::ErrorKind::WouldBlock.into()))
+    }
+    /// Reads while a script blocks the event loop. Returns 0 at the end of the stream. The caller must wake the stream's task afterwards.
+    ///
+    /// # Errors
+    /// `WouldBlock` if nothing has arrived.
+    fn read_now(&self, _stream: &mut Self::Stream, _buffer: &mut [u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+    /// Writes while a script blocks the event loop. The caller must wake the stream's task afterwards.
+    ///
+    /// # Errors
+    /// `WouldBlock` if the socket is full. The next write must then begin with the same bytes.
+    fn write_now(&self, _stream: &mut Self::Stream, _bytes: &[u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
 }
 
 /// One place at which clients are waited for.
 pub(crate) struct Entrance<L> {
     listener: L,
+    kind: ListenerKind,
+}
+
+/// What all connections of one listener have in common.
+#[derive(Clone)]
+pub(crate) struct ListenerKind {
     at_sentinel: bool,
     speaks_tls: bool,
     /// Of a Unix socket.
     path: Option<Rc<str>>,
+}
+
+impl ListenerKind {
+    /// Sets the socket options of an accepted stream, and returns its endpoints.
+    pub(crate) fn prepare<N: Net>(
+        &self,
+        net: &N,
+        stream: &N::Stream,
+        address: SocketAddr,
+        config: &Config,
+    ) -> Ends {
+        if let Err(error) = net.keep_alive(stream, config.tcp_keepalive) {
+            tracing::warn!("cannot set tcp-keepalive of a connection: {error}");
+        }
+        let (client, own) = match &self.path {
+            Some(path) => {
+                let socket = Address::File(Rc::clone(path));
+                (socket.clone(), Some(socket))
+            }
+            None => (address.into(), net.own_address(stream).map(Address::from)),
+        };
+        Ends { client, own, at_sentinel: self.at_sentinel, speaks_tls: self.speaks_tls }
+    }
 }
 
 /// Listens wherever the settings say.
@@ -89,9 +141,7 @@ pub(crate) async fn open<N: Listeners>(
         });
         entrances.extend(bound.await?.into_iter().map(|listener| Entrance {
             listener,
-            at_sentinel,
-            speaks_tls,
-            path: None,
+            kind: ListenerKind { at_sentinel, speaks_tls, path: None },
         }));
     }
     if !config.unixsocket.is_empty() {
@@ -102,8 +152,8 @@ pub(crate) async fn open<N: Listeners>(
             settings: "--unixsocket",
             source,
         })?;
-        let (at_sentinel, speaks_tls) = (false, false);
-        entrances.push(Entrance { listener, at_sentinel, speaks_tls, path: Some(path) });
+        let kind = ListenerKind { at_sentinel: false, speaks_tls: false, path: Some(path) };
+        entrances.push(Entrance { listener, kind });
     }
     Ok(entrances)
 }
@@ -137,32 +187,36 @@ fn is_missing(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(NO_SUCH_FAMILY)
 }
 
+/// Starts a task for each listener, and lets the shell serve the listeners and their connections during long scripts.
+pub(crate) fn spawn<N: Listeners, C: Clock>(
+    tasks: &mut JoinSet<()>,
+    shell: &SharedShell<C>,
+    net: &N,
+    listeners: Vec<Entrance<N::Listener>>,
+) {
+    let acceptors = listeners.iter().map(|it| (it.kind.clone(), net.acceptor(&it.listener)));
+    let connections = Rc::new(ConnectionSet::new(net.clone(), shell, acceptors.collect()));
+    shell.borrow_mut().busy = Busy::new(connections.clone());
+    for listener in listeners {
+        tasks.spawn_local(accept(Rc::clone(shell), net.clone(), Rc::clone(&connections), listener));
+    }
+}
+
 /// Serves whoever comes.
-pub(crate) async fn accept<N: Net, C: Clock>(
+async fn accept<N: Listeners, C: Clock>(
     shell: SharedShell<C>,
     net: N,
+    connections: Rc<ConnectionSet<N, C>>,
     mut entrance: Entrance<N::Listener>,
 ) {
-    let Entrance { at_sentinel, speaks_tls, .. } = entrance;
     loop {
         match net.accept(&mut entrance.listener).await {
             Ok((stream, address)) => {
                 if is_planted(Canary::AcceptEnds) && shell.borrow().clients.len() > 100 {
                     return;
                 }
-                let keeps_alive = net.keep_alive(&stream, shell.borrow().config.tcp_keepalive);
-                if let Err(error) = keeps_alive {
-                    tracing::warn!("cannot set tcp-keepalive of a connection: {error}");
-                }
-                let (client, own) = match &entrance.path {
-                    Some(path) => {
-                        let socket = Address::File(Rc::clone(path));
-                        (socket.clone(), Some(socket))
-                    }
-                    None => (address.into(), net.own_address(&stream).map(Address::from)),
-                };
-                let ends = Ends { client, own, at_sentinel, speaks_tls };
-                drop(spawn_local(connection::serve(Rc::clone(&shell), stream, ends)));
+                let ends = entrance.kind.prepare(&net, &stream, address, &shell.borrow().config);
+                connections.add(&shell, stream, ends);
             }
             Err(error) => {
                 tracing::warn!("cannot accept a connection: {error}; trying again");

@@ -15,7 +15,7 @@ use steadfast_core::error::ReplyError;
 use steadfast_core::pubsub::{Kind, Subscriber};
 use steadfast_replication::ports::Clock;
 
-use crate::acl_log::{Reason, Refused};
+use crate::acl_log::{AclLog, Reason, Refused};
 use crate::client::{Client, WaitingRead};
 use crate::commands::{Found, InLog, LocalHandler, find};
 use crate::config::Config;
@@ -251,26 +251,10 @@ impl<C: Clock> Shell<C> {
         self.check(name, &asked).map_err(|denied| asked.refusal(name, denied))
     }
 
-    /// A wrong password is in the ACL log, and in that of this process: at most once a minute for each address, with how often.
+    /// Logs a failed attempt to authenticate as `user`.
     pub(crate) fn refuse_password(&mut self, session: &Session, user: &[u8]) {
-        let context = if session.multi.is_some() { Context::Multi } else { Context::Toplevel };
-        let (object, client) = (session.last_command.into(), self.line_of(session));
-        self.note_refused(Refused {
-            reason: Reason::Auth,
-            context,
-            object,
-            user: user.to_vec(),
-            client,
-        });
-        let address = session.ends.client.ip();
-        let address = address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()); // by the Unix socket
-        let now = self.log_time().0;
-        if let Some(times) = self.acl_log.note_stranger(address, now) {
-            let user = user.get(..NAME_BYTES_LOGGED).unwrap_or(user).escape_ascii();
-            tracing::warn!(
-                "a wrong password, or a user that can't log in: `{user}`, from {address} ({times} times since this was last said of it)"
-            );
-        }
+        let (client, now) = (self.line_of(session), self.log_time().0);
+        log_wrong_password(&mut self.acl_log, &self.config, session, user, client, now);
     }
 
     pub(crate) fn note_refused(&mut self, refused: Refused) {
@@ -320,6 +304,30 @@ impl<C: Clock> Shell<C> {
 
     fn line_of(&self, session: &Session) -> String {
         crate::commands::NodeFacts::client_line(self, session)
+    }
+}
+
+/// Records a wrong password in the ACL log, and at most once a minute for each address in the log of this process. `client` describes the
+/// connection.
+pub(crate) fn log_wrong_password(
+    acl_log: &mut AclLog,
+    config: &Config,
+    session: &Session,
+    user: &[u8],
+    client: String,
+    now_ms: u64,
+) {
+    let context = if session.multi.is_some() { Context::Multi } else { Context::Toplevel };
+    let object = session.last_command.into();
+    let refused = Refused { reason: Reason::Auth, context, object, user: user.to_vec(), client };
+    acl_log.note(refused, now_ms, config.acllog_max_len);
+    let address = session.ends.client.ip();
+    let address = address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()); // by the Unix socket
+    if let Some(times) = acl_log.note_stranger(address, now_ms) {
+        let user = user.get(..NAME_BYTES_LOGGED).unwrap_or(user).escape_ascii();
+        tracing::warn!(
+            "a wrong password, or a user that can't log in: `{user}`, from {address} ({times} times since this was last said of it)"
+        );
     }
 }
 

@@ -1,5 +1,5 @@
-//! What the system knows of this process and of its machine: a port, since a simulated node has neither. INFO and MEMORY tell it; nothing
-//! goes by it.
+//! What the system knows of this process and of its machine: a port, since a simulated node has neither. INFO and MEMORY report it. A
+//! long script also learns here that the process is to stop.
 
 use std::time::Duration;
 
@@ -17,6 +17,14 @@ pub trait Process {
 
     /// Has the allocator give back to the system what is not used.
     fn release_memory(&self) {}
+
+    /// Stops the process as SIGTERM does, which works even if a script blocks the event loop.
+    fn request_stop(&self) {}
+
+    /// Whether SIGTERM or SIGINT has arrived, even if the event loop has not noticed yet.
+    fn is_stop_requested(&self) -> bool {
+        false
+    }
 }
 
 impl Process for () {}

@@ -106,6 +106,23 @@ pub(crate) const NOT_SAVED: ReplyError = ReplyError::fixed(
 pub(crate) const UNBLOCKED: ReplyError =
     ReplyError::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
+/// A script has run past `busy-reply-threshold`.
+pub(crate) const BUSY_WITH_SCRIPT: ReplyError = ReplyError::fixed(
+    "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
+);
+/// A function has run past `busy-reply-threshold`.
+pub(crate) const BUSY_WITH_FUNCTION: ReplyError = ReplyError::fixed(
+    "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.",
+);
+/// SCRIPT KILL or FUNCTION KILL of a script that is in the log.
+pub(crate) const UNKILLABLE: ReplyError = ReplyError::fixed(
+    "UNKILLABLE The script is in the replicated log, so every node must run it to the same end. Wait until it finishes or exceeds \
+     script-instructions-max.",
+);
+/// The error that ends a killed script or function.
+pub(crate) const SCRIPT_KILLED: ReplyError =
+    ReplyError::fixed("ERR Script killed by user with SCRIPT KILL...");
+
 /// WATCH between MULTI and EXEC.
 pub(crate) const WATCH_IN_MULTI: ReplyError =
     ReplyError::fixed("ERR WATCH inside MULTI is not allowed");

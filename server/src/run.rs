@@ -180,9 +180,7 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
     tasks.spawn_local(housekeeping::keep_house(Rc::clone(&shell)));
     tasks.spawn_local(snapshots::write(Rc::clone(&shell), Rc::clone(&wakes.snapshot)));
     tasks.spawn_local(reclaim::go_on(Rc::clone(&shell), Rc::clone(&wakes.reclaim)));
-    for entrance in entrances {
-        tasks.spawn_local(listeners::accept(Rc::clone(&shell), net.clone(), entrance));
-    }
+    listeners::spawn(&mut tasks, &shell, &net, entrances);
     if let Some(questions) = questions {
         tasks.spawn_local(metrics::answer(Rc::clone(&shell), questions));
     }

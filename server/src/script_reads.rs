@@ -9,10 +9,13 @@ use steadfast_core::entry;
 use steadfast_core::pubsub::Subscriber;
 use steadfast_core::reply::Reply;
 use steadfast_core::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
+use steadfast_core::script_report::ScriptReport;
 use steadfast_core::stamp::UnixMillis;
+use steadfast_core::touched::Touched;
 use steadfast_replication::ports::Clock;
 
 use crate::activity::{Finished, Running};
+use crate::busy::monitored;
 use crate::client::Client;
 use crate::permission::UserName;
 use crate::refusal;
@@ -72,9 +75,23 @@ impl<C: Clock> Shell<C> {
         self.machine.limit_reads(self.budget.read_bytes());
         self.machine.look_away(client.session.borrow().no_touch);
         let read = ScriptRead { by: Some(self.config.by(user)), ..*read };
-        let outcome = self.machine.read_script(&read, tracks_keys, &mut self.surroundings);
+        let mut surroundings = monitored!(self, Some(client.id));
+        let outcome = self.machine.read_script(&read, tracks_keys, &mut surroundings);
+        let kill_error = surroundings.into_kill_error();
         self.machine.look_away(false);
-        outcome
+        self.end_busy();
+        match (outcome, kill_error) {
+            // A script that was killed must not run again.
+            (ScriptReadOutcome::AwaitStamp(_), Some(error)) => {
+                ScriptReadOutcome::Done(FinishedScript {
+                    reply: Reply::Error(error),
+                    report: ScriptReport::default(),
+                    touched: Touched::default(),
+                    denials: Vec::new(),
+                })
+            }
+            (outcome, _) => outcome,
+        }
     }
 
     /// Records a script in the statistics, the slow log and the node's log, and shows it to monitors.

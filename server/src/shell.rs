@@ -29,6 +29,7 @@ use crate::backpressure::Backpressure;
 use crate::batch::{Batches, Origin};
 use crate::blocking::Waiting;
 use crate::budget::Budget;
+use crate::busy::{Busy, monitored};
 use crate::client::{Client, ExecPlan, Place, Purpose, WaitingRead};
 use crate::config::Config;
 use crate::connection::Reader;
@@ -82,6 +83,7 @@ pub(crate) struct Wakes {
 pub(crate) struct Shell<C> {
     pub(crate) machine: StateMachine,
     pub(crate) surroundings: LuaSurroundings,
+    pub(crate) busy: Busy,
     pub(crate) config: Config,
     /// How CONFIG SET has certificates read.
     pub(crate) read_tls: ReadsTls,
@@ -163,6 +165,14 @@ fn machine_of(level: u32) -> StateMachine {
     StateMachine::new().of_release(level).expect("a new state is of the first level")
 }
 
+/// The reason for which a node stops at a log entry.
+fn cannot_apply(index: u64, error: &impl std::fmt::Display) -> String {
+    format!(
+        "the log entry {index} can't be applied: {error}. It was committed and is kept in the log; nothing \
+         was changed or lost. It may come from a newer release: start that one here."
+    )
+}
+
 impl<C: Clock> Shell<C> {
     pub(crate) fn new(
         config: Config,
@@ -177,6 +187,7 @@ impl<C: Clock> Shell<C> {
         Self {
             machine: machine_of(config.level),
             surroundings: LuaSurroundings::new(),
+            busy: Busy::default(),
             budget: Budget::new(config.client_bytes(), config.room_bytes()),
             config,
             read_tls: Box::new(|_| Ok(Box::new(|| ()))),
@@ -541,6 +552,7 @@ impl<C: Clock> Shell<C> {
         let mut checkpoints = Vec::new();
         let now = self.clock.monotonic();
         self.prepare_machine();
+        let mut surroundings = monitored!(self, None);
         let mut replies = Replies {
             batches: &mut self.batches,
             waiting: &mut self.waiting,
@@ -578,17 +590,11 @@ impl<C: Clock> Shell<C> {
             let applied = self.machine.apply(
                 entry.index,
                 &self.observer.payload_to_apply(entry.index, &entry.payload),
-                &mut self.surroundings,
+                &mut surroundings,
                 &mut replies,
             );
             if let Err(error) = applied {
-                let text = format!(
-                    "the log entry {} can't be applied: {error}. It was committed and is kept in the log; nothing \
-                     was changed or lost. It may come from a newer release: start that one here.",
-                    entry.index
-                );
-                self.stop(Err(text));
-                return;
+                return self.stop(Err(cannot_apply(entry.index, &error)));
             }
             if self.machine.expired() != expired {
                 replies.note_expiry(began);
@@ -601,6 +607,7 @@ impl<C: Clock> Shell<C> {
             }
         }
         let (denials, changed) = (replies.denials, replies.changed);
+        self.end_busy();
         self.note_denials(denials);
         self.follow_users(&changed);
         self.broadcast_changes();

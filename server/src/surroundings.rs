@@ -6,6 +6,7 @@ use steadfast_core::error::ReplyError;
 use steadfast_core::machine::ReadOutcome;
 use steadfast_core::reply::Reply;
 use steadfast_core::script::{ScriptEngine, Surroundings};
+use steadfast_core::script_monitor::ScriptMonitor;
 use steadfast_lua::Engine;
 
 /// The one adapter of both, also in the simulator.
@@ -23,6 +24,18 @@ impl LuaSurroundings {
     pub(crate) fn memory_bytes(&self) -> usize {
         self.engine.memory_bytes()
     }
+
+    /// [`Surroundings::contain`] with the given monitor.
+    #[inline]
+    pub(crate) fn contain_with(
+        &mut self,
+        monitor: &mut dyn ScriptMonitor,
+        work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
+    ) -> bool {
+        let engine = &mut self.engine;
+        // Sound to go on after a panic: the core undoes what the command wrote before it answers.
+        catch_unwind(AssertUnwindSafe(|| work(engine, monitor))).is_ok()
+    }
 }
 
 impl Default for LuaSurroundings {
@@ -32,10 +45,11 @@ impl Default for LuaSurroundings {
 }
 
 impl Surroundings for LuaSurroundings {
-    fn contain(&mut self, work: &mut dyn FnMut(&mut dyn ScriptEngine)) -> bool {
-        let engine = &mut self.engine;
-        // Sound to go on after a panic: the core undoes what the command wrote before it answers.
-        catch_unwind(AssertUnwindSafe(|| work(engine))).is_ok()
+    fn contain(
+        &mut self,
+        work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
+    ) -> bool {
+        self.contain_with(&mut (), work)
     }
 }
 

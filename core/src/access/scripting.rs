@@ -14,6 +14,7 @@ use crate::error::{ReplyError, Result};
 use crate::keyspace::Start;
 use crate::reply::Reply;
 use crate::script::{Called, Script, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost};
+use crate::script_monitor::RunningScript;
 use crate::scripts::{self, ScriptSha};
 
 /// Where a running script began, and how far it is.
@@ -171,6 +172,12 @@ impl ScriptHost for Txn<'_> {
             return self.call_real(&words);
         }
         self.call_real(argv)
+    }
+
+    fn poll(&mut self) -> Result<()> {
+        let polled =
+            self.monitor.poll(&RunningScript { keyspace: self.keyspace, command: self.command });
+        if self.is_local() { polled } else { Ok(()) } // one replica must not end a script that the others finish
     }
 
     fn may_call(&self, argv: &[&[u8]]) -> bool {

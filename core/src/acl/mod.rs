@@ -169,7 +169,7 @@ impl Users {
     }
 
     /// Share of the state digest; 0 while nobody has touched them.
-    pub(crate) const fn digest(&self) -> u128 {
+    pub const fn digest(&self) -> u128 {
         self.digest
     }
 

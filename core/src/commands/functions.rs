@@ -8,7 +8,7 @@ use super::scripting::kill;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
-use crate::functions::{Function, Library, Present};
+use crate::functions::{Function, Libraries, Library, Present};
 use crate::glob;
 use crate::number::parse_int;
 use crate::rdb::libraries as payloads;
@@ -229,7 +229,7 @@ const HELP: [&str; 19] = [
     "FLUSH [ASYNC|SYNC]",
     "    Delete all libraries.",
     "KILL",
-    "    Nothing: a function ends by itself, or when its budget is used up.",
+    "    Kill the running function, if it is read-only and not in the log.",
     "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
     "    Return libraries with their functions, and their code.",
     "LOAD [REPLACE] <function-code>",
@@ -237,7 +237,7 @@ const HELP: [&str; 19] = [
     "RESTORE <serialized-value> [FLUSH|APPEND|REPLACE]",
     "    Load what FUNCTION DUMP has returned, instead of all libraries, beside them, or in the place of those of the same name.",
     "STATS",
-    "    Return how many libraries and functions there are.",
+    "    Return the running function, and the numbers of libraries and functions.",
     "HELP",
     "    Print this help.",
 ];
@@ -333,13 +333,18 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn stats<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    let (libraries, functions, _) = view.libraries().size();
+    Ok(function_stats(view.libraries(), Reply::Nil)) // while a function runs, the node's `ScriptMonitor` answers
+}
+
+/// The reply to FUNCTION STATS. `running` describes the running function, or is nil.
+pub(crate) fn function_stats<'a>(all: &Libraries, running: Reply<'a>) -> Reply<'a> {
+    let (libraries, functions, _) = all.size();
     let lua = Reply::Map(Vec::from([
         named("libraries_count", Reply::Int(libraries as i64)),
         named("functions_count", Reply::Int(functions as i64)),
     ]));
-    Ok(Reply::Map(Vec::from([
-        named("running_script", Reply::Nil), // none runs between two entries
+    Reply::Map(Vec::from([
+        named("running_script", running),
         named("engines", Reply::Map(Vec::from([named("LUA", lua)]))),
-    ])))
+    ]))
 }

@@ -47,6 +47,7 @@ mod throttle;
 mod zset;
 
 pub use categories::{Categories, use_of_data};
+pub(crate) use functions::function_stats;
 pub use hash_expiry::FIELD_DEADLINE_MAX;
 pub(crate) use keyspace::{OF_GATEWAYS, SELECT, selected};
 pub(crate) use lookup::{UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, is_container};

@@ -245,7 +245,7 @@ const HELP: [&str; 13] = [
     "FLUSH [ASYNC|SYNC]",
     "    Flush the Lua scripts cache.",
     "KILL",
-    "    Nothing: a script ends by itself, or when its budget is used up.",
+    "    Kill the running script, if it is read-only and not in the log.",
     "LOAD <script>",
     "    Load a script into the scripts cache without executing it.",
     "HELP",
@@ -257,7 +257,7 @@ fn help<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
 }
 
 pub(super) fn kill<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    // No script runs between two entries, and nobody can stop one within: the same instruction ends it everywhere.
+    // While a script runs, the node's `ScriptMonitor` answers instead.
     Err(ReplyError::fixed("NOTBUSY No scripts in execution right now."))
 }
 

@@ -777,8 +777,8 @@ fn reads_cannot_write() {
 #[test]
 fn the_net_catches() {
     use steadfast_core::script::Surroundings;
-    assert!(!Net::default().contain(&mut |_| panic!("planted")));
-    assert!(Net::default().contain(&mut |_| ()));
+    assert!(!Net::default().contain(&mut |_, _| panic!("planted")));
+    assert!(Net::default().contain(&mut |_, _| ()));
 }
 
 /// What RENAME puts in the place of a large value was not made by it, so that it may not free as much in one turn.

@@ -15,6 +15,7 @@ use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine,
 use steadfast_core::pubsub::Subscriber;
 use steadfast_core::reply::Reply;
 use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost, Surroundings};
+use steadfast_core::script_monitor::ScriptMonitor;
 use steadfast_core::settings::Settings;
 use steadfast_core::stamp::{Stamp, UnixMillis};
 use steadfast_core::touched::Touched;
@@ -117,8 +118,11 @@ impl Default for Net {
 }
 
 impl Surroundings for Net {
-    fn contain(&mut self, work: &mut dyn FnMut(&mut dyn ScriptEngine)) -> bool {
-        catch_unwind(AssertUnwindSafe(|| work(&mut *self.engine))).is_ok()
+    fn contain(
+        &mut self,
+        work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
+    ) -> bool {
+        catch_unwind(AssertUnwindSafe(|| work(&mut *self.engine, &mut ()))).is_ok()
     }
 }
 

@@ -1,24 +1,32 @@
 //! What clients come by: TCP, TLS, a Unix socket. All their streams are of one type, which knows at each call what it is: that costs a
 //! branch beside a system call.
 
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::future::poll_fn;
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use steadfast_replication::ports::Net;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::oneshot;
+use tokio::task::unconstrained;
 use tokio_rustls::server::TlsStream;
 
 use super::credentials::Credentials;
+use super::direct::{self, Direct};
 use super::handshakes::{HANDSHAKE_MAX, Handshake};
 use super::net::{self, TokioNet};
 use super::unix_socket::SocketFile;
 use crate::config::TlsSettings;
-use crate::{Listeners, Renewal};
+use crate::{Acceptor, Listeners, Renewal};
+
+/// The address of a client of the Unix socket.
+const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// See the file's head.
 #[derive(Clone)]
@@ -32,16 +40,21 @@ impl ClientNet {
     pub const fn new(credentials: Credentials, backlog: u32) -> Self {
         Self { credentials, backlog }
     }
+
+    fn secure(&self, stream: TcpStream, address: SocketAddr) -> ClientStream {
+        let state = State::New(Box::new((stream, address, self.credentials.clone())));
+        ClientStream::Tls(SecureStream { state, taken: 0 })
+    }
 }
 
 /// A place at which clients are waited for.
 pub enum ClientListener {
     /// For plain TCP.
-    Tcp(TcpListener),
+    Tcp(Rc<TcpListener>),
     /// For TLS.
-    Tls(TcpListener),
+    Tls(Rc<TcpListener>),
     /// For clients of this machine.
-    Unix(SocketFile),
+    Unix(Rc<SocketFile>),
 }
 
 impl Net for ClientNet {
@@ -49,7 +62,7 @@ impl Net for ClientNet {
     type Listener = ClientListener;
 
     async fn bind(&self, host: &str, port: u16) -> io::Result<ClientListener> {
-        Ok(ClientListener::Tcp(net::bind(host, port, self.backlog).await?))
+        Ok(ClientListener::Tcp(net::bind(host, port, self.backlog).await?.into()))
     }
 
     async fn accept(
@@ -58,18 +71,16 @@ impl Net for ClientNet {
     ) -> io::Result<(ClientStream, SocketAddr)> {
         match listener {
             ClientListener::Tcp(listener) => {
-                let (stream, address) = TokioNet.accept(listener).await?;
+                let (stream, address) = net::accept(listener).await?;
                 Ok((ClientStream::Tcp(stream), address))
             }
             ClientListener::Tls(listener) => {
-                let (stream, address) = TokioNet.accept(listener).await?;
-                let credentials = self.credentials.clone();
-                let state = State::New(Box::new((stream, address, credentials)));
-                Ok((ClientStream::Tls(SecureStream { state, taken: 0 }), address))
+                let (stream, address) = net::accept(listener).await?;
+                Ok((self.secure(stream, address), address))
             }
             ClientListener::Unix(socket) => {
                 let (stream, _) = socket.listener.accept().await?;
-                Ok((ClientStream::Unix(stream), (Ipv4Addr::UNSPECIFIED, 0).into()))
+                Ok((ClientStream::Unix(stream), NO_ADDRESS))
             }
         }
     }
@@ -89,16 +100,60 @@ impl Net for ClientNet {
 
 impl Listeners for ClientNet {
     async fn bind_tls(&self, host: &str, port: u16) -> io::Result<ClientListener> {
-        Ok(ClientListener::Tls(net::bind(host, port, self.backlog).await?))
+        Ok(ClientListener::Tls(net::bind(host, port, self.backlog).await?.into()))
     }
 
     async fn bind_unix(&self, path: &str, permissions: u32) -> io::Result<ClientListener> {
-        Ok(ClientListener::Unix(SocketFile::bind(path, permissions, self.backlog).await?))
+        Ok(ClientListener::Unix(SocketFile::bind(path, permissions, self.backlog).await?.into()))
     }
 
     fn read_tls(&self, settings: &TlsSettings) -> Result<Renewal, String> {
         self.credentials.read(settings)
     }
+
+    fn acceptor(&self, listener: &ClientListener) -> Acceptor<ClientStream> {
+        match listener {
+            ClientListener::Tcp(listener) => acceptor(listener, |listener| {
+                let (stream, address) = direct::accept_tcp(listener)?;
+                Ok((ClientStream::Tcp(stream), address))
+            }),
+            ClientListener::Tls(listener) => {
+                let net = self.clone();
+                acceptor(listener, move |listener| {
+                    let (stream, address) = direct::accept_tcp(listener)?;
+                    Ok((net.secure(stream, address), address))
+                })
+            }
+            ClientListener::Unix(socket) => acceptor(socket, |socket| {
+                Ok((ClientStream::Unix(direct::accept_unix(&socket.listener)?), NO_ADDRESS))
+            }),
+        }
+    }
+
+    fn read_now(&self, stream: &mut ClientStream, buffer: &mut [u8]) -> io::Result<usize> {
+        match stream {
+            ClientStream::Tcp(stream) => Direct(stream.as_fd()).read(buffer),
+            ClientStream::Unix(stream) => Direct(stream.as_fd()).read(buffer),
+            ClientStream::Tls(stream) => direct::read_tls(stream.ready_now()?, buffer),
+        }
+    }
+
+    fn write_now(&self, stream: &mut ClientStream, bytes: &[u8]) -> io::Result<usize> {
+        match stream {
+            ClientStream::Tcp(stream) => Direct(stream.as_fd()).write(bytes),
+            ClientStream::Unix(stream) => Direct(stream.as_fd()).write(bytes),
+            ClientStream::Tls(stream) => stream.write_now(bytes),
+        }
+    }
+}
+
+/// An acceptor that does not keep `listener` open after its task has ended.
+fn acceptor<L: 'static>(
+    listener: &Rc<L>,
+    accept: impl Fn(&L) -> io::Result<(ClientStream, SocketAddr)> + 'static,
+) -> Acceptor<ClientStream> {
+    let listener = Rc::downgrade(listener);
+    Box::new(move || accept(&*listener.upgrade().ok_or(io::ErrorKind::NotConnected)?))
 }
 
 /// A client's stream.
@@ -205,12 +260,37 @@ impl SecureStream {
         if let State::Shaking(waits) = &mut self.state {
             let shaken = ready!(Pin::new(waits).poll(context));
             self.state = State::Failed;
-            self.state = State::Open(Box::new(shaken.map_err(|_| io::ErrorKind::NotConnected)??));
+            let mut stream = shaken.map_err(|_| io::ErrorKind::NotConnected)??;
+            // The socket is registered with the handshake thread. A TLS stream cannot give it up, so a duplicate replaces it.
+            let socket = stream.get_mut().0;
+            *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+            self.state = State::Open(Box::new(stream));
         }
         Poll::Ready(match &mut self.state {
             State::Open(stream) => Ok(&mut **stream),
             _ => Err(io::ErrorKind::NotConnected.into()),
         })
+    }
+
+    /// The stream, or `WouldBlock` during the handshake. The stream's task is no longer woken at the end of the handshake.
+    fn ready_now(&mut self) -> io::Result<&mut TlsStream<TcpStream>> {
+        let context = &mut Context::from_waker(Waker::noop());
+        // The task that runs the script may have used up tokio's budget, and does not yield to get a new one.
+        let handshake = unconstrained(poll_fn(|context| self.ready(context).map_ok(drop)));
+        let polled = pin!(handshake).poll(context)?;
+        match &mut self.state {
+            State::Open(stream) if polled.is_ready() => Ok(stream),
+            _ => Err(io::ErrorKind::WouldBlock.into()),
+        }
+    }
+
+    /// As `write`, but without the event loop.
+    fn write_now(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.taken == 0 {
+            self.taken = self.ready_now()?.get_mut().1.writer().write(bytes)?;
+        }
+        direct::flush_tls(self.ready_now()?)?;
+        Ok(std::mem::take(&mut self.taken).min(bytes.len()))
     }
 
     fn read(

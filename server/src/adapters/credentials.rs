@@ -84,7 +84,7 @@ impl Credentials {
         credentials.read(settings)?();
         if settings.is_used() {
             let held = Arc::clone(&credentials.held);
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let began = runtime.and_then(|runtime| {
                 let tend = move || runtime.block_on(tend(&held, asked));
                 std::thread::Builder::new().name("steadfast-tls".to_owned()).spawn(tend)

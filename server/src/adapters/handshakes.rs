@@ -36,10 +36,14 @@ impl Handshake {
     /// Does it, unless nobody waits for it any more.
     pub(super) async fn shake(self) {
         let Self { acceptor, stream, address, patience, mut shaken } = self;
+        let handshake = async {
+            // This thread polls the socket meanwhile, so that a client can connect while a script blocks the event loop.
+            acceptor.accept(TcpStream::from_std(stream.into_std()?)?).await
+        };
         let ended = tokio::select! {
             biased; // either will do
             () = shaken.closed() => return,
-            ended = timeout(patience, acceptor.accept(stream)) => ended,
+            ended = timeout(patience, handshake) => ended,
         };
         let ended = ended.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         if let Err(why) = &ended

@@ -6,6 +6,7 @@ mod client_certificates;
 mod clients;
 mod clock;
 mod credentials;
+mod direct;
 mod disk;
 mod entropy;
 mod handshakes;

@@ -28,10 +28,7 @@ impl Net for TokioNet {
     }
 
     async fn accept(&self, listener: &mut TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
-        let (stream, address) = listener.accept().await?;
-        stream.set_nodelay(true)?;
-        self.keep_alive(&stream, TCP_KEEPALIVE)?;
-        Ok((stream, address))
+        accept(listener).await
     }
 
     fn keep_alive(&self, stream: &TcpStream, silence: Duration) -> io::Result<()> {
@@ -51,6 +48,14 @@ impl Net for TokioNet {
     async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         connect(host, port, None).await
     }
+}
+
+/// Accepts one connection and sets its socket options.
+pub(super) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (stream, address) = listener.accept().await?;
+    stream.set_nodelay(true)?;
+    TokioNet.keep_alive(&stream, TCP_KEEPALIVE)?;
+    Ok((stream, address))
 }
 
 /// Connects from this address, or from whichever the system takes.

@@ -4,9 +4,10 @@ use std::fs;
 use std::time::Duration;
 
 use rustix::param::{clock_ticks_per_second, page_size};
+use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 
-use super::{allocator, disk};
+use super::{allocator, disk, watchdog};
 use crate::process::{Process, Usage};
 
 /// The process that this is.
@@ -41,6 +42,18 @@ impl Process for SystemProcess {
 
     fn release_memory(&self) {
         allocator::release_memory();
+    }
+
+    fn request_stop(&self) {
+        if let Err(error) = kill_process(getpid(), Signal::TERM) {
+            tracing::error!(
+                "cannot shut down, because sending SIGTERM to this process failed: {error}"
+            );
+        }
+    }
+
+    fn is_stop_requested(&self) -> bool {
+        watchdog::has_received_signal()
     }
 }
 

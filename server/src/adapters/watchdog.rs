@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -19,6 +20,13 @@ const REPEAT_TICKS: u64 = 60;
 /// the process after ten seconds.
 const EXIT_TICKS_IF_SLOW: u64 = 2;
 const EXIT_TICKS: u64 = 8;
+
+static HAS_RECEIVED_SIGNAL: AtomicBool = AtomicBool::new(false);
+
+/// Whether the watchdog has received SIGTERM or SIGINT.
+pub(super) fn has_received_signal() -> bool {
+    HAS_RECEIVED_SIGNAL.load(Ordering::Relaxed)
+}
 
 struct StopSignals([Signal; 2]);
 
@@ -58,6 +66,7 @@ async fn watch(mut signals: StopSignals, dir: PathBuf) {
         tokio::select! {
             biased; // a tick that is due still comes next
             () = signals.receive(), if ticks_since_signal.is_none() => {
+                HAS_RECEIVED_SIGNAL.store(true, Ordering::Relaxed);
                 ticks_since_signal = Some(0);
                 continue;
             }
@@ -103,7 +112,7 @@ impl EntryTimer {
         self.ticks += 1;
         if self.ticks % REPEAT_TICKS == SLOW_TICKS {
             tracing::warn!(
-                "still applying {position} after {} seconds. This node answers no client until the entry is applied, and a restart would \
+                "still applying {position} after {} seconds. This node runs no other command until the entry is applied, and a restart would \
                  only begin it again. Wait if you can. Only if it never finishes, {}",
                 self.ticks,
                 position.how_to_skip(dir)

@@ -11,6 +11,11 @@ impl Line {
         }
     }
 
+    /// The ticket of the read at the head of the queue, if there is one.
+    pub(crate) fn head_read_ticket(&self) -> Option<u64> {
+        self.heads_with_read().then_some(self.first)
+    }
+
     /// Hands the read at the head of the queue to `batch` with its ticket. Its reply then comes from the log.
     pub(crate) fn batch_head_read(&mut self, batch: impl FnOnce(u64, &WaitingRead)) {
         let Some(place) = self.places.front_mut() else { return };

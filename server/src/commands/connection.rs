@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use steadfast_core::acl::{DEFAULT, User, hash_of_password};
+use steadfast_core::acl::{DEFAULT, User, Users, hash_of_password};
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 use steadfast_core::error::ReplyError;
 use steadfast_core::number::parse_int;
@@ -11,6 +11,7 @@ use steadfast_core::reply::Reply;
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, client_type};
 use super::{LocalOutcome, NodeFacts};
+use crate::config::Config;
 use crate::permission::user_here;
 use crate::refusal;
 use crate::resp::Protocol;
@@ -225,7 +226,46 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
     ],
 };
 
+/// What AUTH and HELLO need of the node. They also run during a script, when [`NodeFacts`] are not available.
+pub(crate) trait Login {
+    /// The node's settings.
+    fn config(&self) -> &Config;
+    /// The ACL users.
+    fn users(&self) -> &Users;
+    /// Fails with `LOADING` until the node serves clients.
+    fn check_serving(&self) -> Result<()>;
+    /// Logs a failed attempt to authenticate as `user`.
+    fn note_wrong_password(&mut self, session: &Session, user: &[u8]);
+}
+
+impl Login for dyn NodeFacts + '_ {
+    fn config(&self) -> &Config {
+        NodeFacts::config(self)
+    }
+
+    fn users(&self) -> &Users {
+        self.machine().users()
+    }
+
+    fn check_serving(&self) -> Result<()> {
+        if self.is_serving() { Ok(()) } else { Err(refusal::loading(&self.status().waiting())) }
+    }
+
+    fn note_wrong_password(&mut self, session: &Session, user: &[u8]) {
+        NodeFacts::note_wrong_password(self, session, user);
+    }
+}
+
 fn auth(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+    authenticate(session, node, argv).into()
+}
+
+/// Runs AUTH.
+pub(crate) fn authenticate(
+    session: &mut Session,
+    node: &mut (impl Login + ?Sized),
+    argv: &[&[u8]],
+) -> Result<Reply<'static>> {
     let outcome = match argv {
         [_, _password] if needs_no_password(node) => Err(ReplyError::fixed(
             "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
@@ -235,39 +275,39 @@ fn auth(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loca
         [_, user, password] => log_in(session, node, user, password),
         _ => Err(ReplyError::SYNTAX),
     };
-    outcome.map(|()| Reply::Ok).into()
+    outcome.map(|()| Reply::Ok)
 }
 
 /// Whether everybody is `default` who connects.
-fn is_open(node: &dyn NodeFacts) -> bool {
-    node.config().requirepass.is_empty() && node.machine().users().is_default_open()
+pub(crate) fn is_open(node: &(impl Login + ?Sized)) -> bool {
+    node.config().requirepass.is_empty() && node.users().is_default_open()
 }
 
 /// Whether any password will do for `default`.
-fn needs_no_password(node: &dyn NodeFacts) -> bool {
-    let user = user_here(node.config(), node.machine().users(), DEFAULT);
+fn needs_no_password(node: &(impl Login + ?Sized)) -> bool {
+    let user = user_here(node.config(), node.users(), DEFAULT);
     user.is_some_and(|user| user.needs_no_password())
 }
 
 /// Compares passwords by their hashes, and without telling by time how much of one was right.
 fn log_in(
     session: &mut Session,
-    node: &mut dyn NodeFacts,
+    node: &mut (impl Login + ?Sized),
     name: &[u8],
     password: &[u8],
 ) -> Result<()> {
     let hash = hash_of_password(password);
-    if !node.is_serving() {
+    if let Err(loading) = node.check_serving() {
         // The users are not yet what they will be; what the node itself was told holds at any time.
         let own = node.config().requirepass.reveal().as_bytes();
         let is_own = name == DEFAULT && !own.is_empty() && hash == hash_of_password(own);
         if !is_own {
-            return Err(refusal::loading(&node.status().waiting()));
+            return Err(loading);
         }
         (session.authenticated, session.user) = (true, None);
         return Ok(());
     }
-    let user = user_here(node.config(), node.machine().users(), name);
+    let user = user_here(node.config(), node.users(), name);
     let fits = |user: &User| user.has_password(&hash) || user.needs_no_password();
     if !user.is_some_and(|user| user.is_on() && fits(&user)) {
         node.note_wrong_password(session, name);
@@ -404,9 +444,10 @@ fn hello(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loc
     say_hello(session, node, argv).into()
 }
 
-fn say_hello(
+/// Runs HELLO.
+pub(crate) fn say_hello(
     session: &mut Session,
-    node: &mut dyn NodeFacts,
+    node: &mut (impl Login + ?Sized),
     argv: &[&[u8]],
 ) -> Result<Reply<'static>> {
     let mut protocol = session.protocol;

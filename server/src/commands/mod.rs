@@ -18,7 +18,7 @@ mod waiting;
 mod watching;
 
 pub(crate) use about::docs as command_docs;
-pub(crate) use connection::selected_database;
+pub(crate) use connection::{Login, authenticate, is_open, say_hello, selected_database};
 
 use std::time::Duration;
 

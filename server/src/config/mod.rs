@@ -102,6 +102,8 @@ pub struct Config {
     pub timeout: Duration,
     /// Silence after which the system asks whether a client is still there; zero for never.
     pub tcp_keepalive: Duration,
+    /// How long a script runs before other clients get `BUSY`; zero for never.
+    pub busy_reply_threshold: Duration,
     /// Output that clients may leave untaken, by class.
     pub output_limits: OutputLimits,
     /// Bytes that one client may have sent without their being run.
@@ -198,6 +200,7 @@ impl Default for Config {
             maxclients: 10_000,
             timeout: Duration::ZERO,
             tcp_keepalive: TCP_KEEPALIVE,
+            busy_reply_threshold: Duration::from_secs(5),
             output_limits: OutputLimits::default(),
             query_buffer_limit: 1 << 30,
             maxmemory_clients: ClientsLimit::Bytes(0),

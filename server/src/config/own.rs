@@ -93,6 +93,20 @@ pub(super) const TABLE: &[Directive] = &[
             |c, text| put_seconds(&mut c.tcp_keepalive, text),
         )),
     ),
+    Directive {
+        name: "busy-reply-threshold",
+        others: &["lua-time-limit"],
+        form: Form::Number(0, i64::MAX),
+        about: "milliseconds that a script runs before this node answers other clients with BUSY; 0 for never",
+        effect: Effect::Live(own(
+            |c| c.busy_reply_threshold.as_millis().to_string(),
+            |c, text| {
+                let mut millis = 0;
+                put(&mut millis, text)
+                    .map(|()| c.busy_reply_threshold = Duration::from_millis(millis))
+            },
+        )),
+    },
     directive(
         "requirepass",
         Form::Secret("password"),

@@ -36,7 +36,6 @@ const CIPHERS: &str = "keys are agreed on by elliptic curves, and ciphers are AE
 const PASSPHRASE: &str = "keys under a passphrase are not read: write the key without one (openssl pkey -in key.pem -out plain.pem), into a file that only this server may read";
 const TICKETS: &str = "clients keep their sessions themselves, as tickets: `tls-session-caching`";
 const SYSLOG: &str = "the log goes to standard output or into `logfile`: what runs the server (systemd, a container's engine) hands it on to syslog";
-const SCRIPTS: &str = "a script ends by `script-instructions-max`, at the same instruction on all nodes; others are answered behind it";
 const FAULTS: &str = "of a fault the log says where in the server it was, and not which command";
 const PAYLOADS: &str =
     "what RESTORE is given is always read to its end before anything of it counts";
@@ -228,7 +227,6 @@ pub(super) const TABLE: &[Directive] = &[
         NOT_OFFERED,
     ),
     // ---- what is done in another way, or has nothing to be about -------------------------------------------------------
-    idle("busy-reply-threshold", &["lua-time-limit"], COUNT, "5000", SCRIPTS),
     idle("hide-user-data-from-log", &[], YES_NO, "no", FAULTS),
     idle("maxmemory-eviction-tenacity", &[], COUNT, "10", VICTIMS),
     idle("maxmemory-samples", &[], COUNT, "5", VICTIMS),

@@ -17,7 +17,7 @@ use crate::resp::{Discard, command_name};
 use crate::shell::{SharedShell, Shell};
 
 /// Input that a connection may always hold, so that small requests are served when the budget is exhausted.
-const FREE_INPUT_BYTES: usize = 1024;
+pub(super) const FREE_INPUT_BYTES: usize = 1024;
 /// Input that is taken from a client while a command of it may wait for a key.
 const WAITING_INPUT_MAX: usize = 1 << 20;
 

@@ -1,5 +1,7 @@
 //! A connection's input buffer, and what it costs in the memory budget.
 
+use tokio::io::ReadBuf;
+
 use crate::resp::{Decoder, Discard, Limits};
 
 /// Bytes asked for in one read. Larger than most requests, so that a read that returns less says "nothing more".
@@ -51,6 +53,13 @@ impl Reader {
             self.input.resize(self.filled + room, 0);
         }
         self.input.get_mut(self.filled..).unwrap_or_default()
+    }
+
+    /// Appends a short request that was read earlier.
+    #[inline]
+    pub(super) fn push(&mut self, request: &[u8]) {
+        ReadBuf::new(self.room()).put_slice(request);
+        self.filled += request.len();
     }
 
     /// Bytes that have not been run, and the room behind them.

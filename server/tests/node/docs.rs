@@ -127,7 +127,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("FUNCTION|FLUSH", "SYNC and ASYNC are the same"),
     (
         "FUNCTION|KILL",
-        "always answers NOTBUSY: a function ends by itself or by its budget, at the same instruction everywhere",
+        "stops only a read-only function that runs on this node outside the log; answers UNKILLABLE for any other, even before its first write",
     ),
     ("FUNCTION|LIST", "libraries come in the order of their names"),
     (
@@ -139,7 +139,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("SCRIPT|DEBUG", "there is no debugger: YES and SYNC are refused"),
     (
         "SCRIPT|KILL",
-        "always answers NOTBUSY: a script ends by itself or by its budget, at the same instruction everywhere",
+        "stops only a read-only script that runs on this node outside the log; answers UNKILLABLE for any other, even before its first write",
     ),
     ("BGREWRITEAOF", "is BGSAVE: the log is cut short behind each snapshot"),
     (

@@ -4,6 +4,7 @@ mod acl;
 mod backpressure;
 mod backups;
 mod blocking;
+mod busy;
 mod certificates;
 mod client_budget;
 mod clients;

@@ -17,6 +17,7 @@ use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion, version,
 };
 
+use crate::busy;
 use crate::certificates::{Authority, Identity, authority};
 use crate::harness::{Client, TempDir, free_port, refusal, steadfast, wait_for, words};
 
@@ -304,4 +305,24 @@ fn a_port_wants_its_files() {
     assert!(text.contains("--tls-key-file") && text.contains("--tls-auth-clients no"), "{text}");
     let text = refusal(&["--tls-port", "1", "--tls-key-file-pass", "secret"]);
     assert!(text.contains("keys under a passphrase are not read"), "{text}");
+}
+
+/// A client can complete a handshake while a script runs. Old and new connections get `BUSY`, and both work afterwards.
+#[test]
+fn a_tls_client_can_connect_and_kill_a_busy_script() {
+    let authority = authority();
+    let identity = Identity::new(HOST, &authority, &authority);
+    let node = Node::start(&[&identity.flags()[..], &busy::FLAGS].concat());
+    let who = Who::with(&authority, &identity);
+    let (mut runner, mut old) = (node.client(&who), node.client(&who));
+    assert_eq!(runner.call(busy::HUGE_BUDGET).expect("it holds"), "OK");
+    runner.send(&format!("EVAL_RO '{}' 0", busy::ENDLESS)).expect("it holds");
+    wait_for("BUSY", || (old.call("PING").expect("it holds") == busy::BUSY).then_some(()));
+    let mut new = SecureClient::connect(node.port, &who).expect("the handshake completes");
+    assert_eq!(new.call("PING").expect("it holds"), busy::BUSY);
+    assert_eq!(new.call("SCRIPT KILL").expect("it holds"), "OK");
+    assert!(words(&runner.receive().expect("it holds")).starts_with(busy::KILLED));
+    for mut client in [runner, old, new] {
+        assert_eq!(client.call("PING").expect("it holds"), "PONG");
+    }
 }

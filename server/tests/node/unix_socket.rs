@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use crate::busy;
 use crate::harness::{Node, TempDir, refusal, wait_for};
 
 /// What a line is answered: one line, or a text.
@@ -65,4 +66,20 @@ fn other_files_are_left_alone() {
     let text = refusal(&["--port", "0", "--dir", &data, "--unixsocket", &path]);
     assert!(text.contains("it is left alone"), "{text}");
     assert_eq!(fs::read_to_string(&path).expect("it is there"), "mine");
+}
+
+/// A client of the Unix socket can connect while a script runs, and kill it.
+#[test]
+fn a_unix_client_can_kill_a_busy_script() {
+    let dir = TempDir::new();
+    let path = dir.path().join("redis.sock");
+    let text = path.display().to_string();
+    let node = Node::start(
+        &dir.path().join("data"),
+        &[&busy::FLAGS[..], &["--unixsocket", &text]].concat(),
+    );
+    let (mut runner, _) = busy::start(&node, &["EVAL_RO", busy::ENDLESS, "0"]);
+    assert_eq!(ask(&path, "PING"), Some(format!("{}\r\n", busy::BUSY)));
+    assert_eq!(ask(&path, "SCRIPT KILL").as_deref(), Some("+OK\r\n"));
+    busy::assert_killed(&mut runner);
 }

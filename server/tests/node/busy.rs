@@ -1,0 +1,299 @@
+//! `BUSY`, `SCRIPT KILL` and `FUNCTION KILL` while a script runs past `busy-reply-threshold`.
+
+use std::time::{Duration, Instant};
+
+use crate::harness::{Client, Node, TempDir, heard, said, wait_for, words};
+use crate::three_nodes::Cluster;
+
+pub(crate) const FLAGS: [&str; 2] = ["--lua-time-limit", "1"];
+pub(crate) const HUGE_BUDGET: &str = "CONFIG SET script-instructions-max 50000000000";
+pub(crate) const ENDLESS: &str = "while true do end";
+pub(crate) const BUSY: &str =
+    "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
+pub(crate) const KILLED: &str = "-ERR Script killed by user with SCRIPT KILL...";
+
+/// Starts an endless script and waits for `BUSY`. Returns the script's client, and another one that connected before the script.
+pub(crate) fn start(node: &Node, script: &[&str]) -> (Client, Client) {
+    let (mut runner, mut other) = (node.client(), node.client());
+    assert_eq!(said(&mut runner, HUGE_BUDGET), "OK");
+    runner.send(script).expect("the node reads");
+    wait_for_reply(&mut other, "PING", "-BUSY ");
+    (runner, other)
+}
+
+pub(crate) fn assert_killed(runner: &mut Client) {
+    let reply = heard(runner);
+    assert!(reply.starts_with(KILLED), "{reply}");
+}
+
+fn wait_for_reply(client: &mut Client, command: &str, prefix: &str) {
+    wait_for(prefix, || said(client, command).starts_with(prefix).then_some(()));
+}
+
+/// Sends the commands as one pipeline, and checks the beginning of each reply.
+#[track_caller]
+fn check(client: &mut Client, steps: &[(&str, &str)]) {
+    let commands: Vec<&str> = steps.iter().flat_map(|(command, _)| [command, "\r\n"]).collect();
+    client.send_raw(commands.concat().as_bytes()).expect("the node reads");
+    for (command, prefix) in steps {
+        let reply = heard(client);
+        assert!(reply.starts_with(prefix), "{command}: {reply}");
+    }
+}
+
+fn connect(node: &Node) -> Client {
+    Client::connect(node.port).expect("the node listens")
+}
+
+/// Old and new connections get `BUSY`, nothing that got it is applied, and all connections work after the kill.
+#[test]
+fn a_read_only_script_is_killed() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &FLAGS);
+    let catches = "while true do pcall(function() while true do end end) end";
+    let (mut runner, mut old) = start(&node, &["EVAL_RO", catches, "0"]);
+    runner.send(&["INCR", "behind"]).expect("the node reads");
+    let mut new = connect(&node);
+    for client in [&mut old, &mut new] {
+        let large = "x".repeat(200_000);
+        assert_eq!(words(&client.call(&["SET", "key", &large]).expect("it holds")), BUSY);
+        check(
+            client,
+            &[
+                ("SET key value", BUSY),
+                ("NOSUCH", "-ERR unknown command"),
+                ("HELLO 2 SETNAME early", "[server redis"),
+                ("FUNCTION KILL", BUSY),
+                ("FUNCTION STATS", BUSY),
+                ("SHUTDOWN", BUSY),
+            ],
+        );
+    }
+    // The first half of a request arrives during the script, and the second half after it.
+    old.send_raw(b"UNWATCH\r\n*2\r\n$4\r\nECHO\r\n$4\r\nha").expect("the node reads");
+    assert_eq!(heard(&mut old), "OK");
+    check(&mut new, &[("SCRIPT KILL", "OK"), ("EXISTS key", "0"), ("CLIENT GETNAME", "early")]);
+    assert_killed(&mut runner);
+    assert_eq!(heard(&mut runner), "1");
+    check(&mut old, &[("lf", "half"), ("SCRIPT KILL", "-NOTBUSY ")]);
+    assert_eq!(said(&mut old, "CLIENT LIST").matches("name=early").count(), 2);
+    assert!(node.info("cmdstat_set").is_some_and(|stats| stats.contains("rejected_calls=4")));
+}
+
+/// A function is shown by `FUNCTION STATS`, and only `FUNCTION KILL` stops it.
+#[test]
+fn a_read_only_function_is_shown_and_killed() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &FLAGS);
+    let library = "#!lua name=lib\nredis.register_function{function_name='spin', \
+                   callback=function() while true do end end, flags={'no-writes'}}";
+    assert_eq!(
+        words(&node.client().call(&["FUNCTION", "LOAD", library]).expect("it holds")),
+        "lib"
+    );
+    let (mut runner, mut other) = start(&node, &["FCALL", "spin", "0", "x"]);
+    check(
+        &mut other,
+        &[
+            ("SCRIPT KILL", &BUSY.replace("SCRIPT KILL", "FUNCTION KILL")),
+            ("FUNCTION STATS", "[running_script [name spin command [FCALL spin 0 x] duration_ms "),
+            ("FUNCTION KILL", "OK"),
+        ],
+    );
+    assert_killed(&mut runner);
+}
+
+/// A transaction that lost a command or its WATCH to `BUSY` never runs.
+#[test]
+fn busy_aborts_transactions() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &FLAGS);
+    let [mut queues, mut executes, mut watches] = [(); 3].map(|()| node.client());
+    for client in [&mut queues, &mut executes] {
+        check(client, &[("MULTI", "OK"), ("INCR n", "QUEUED")]);
+    }
+    let (mut runner, mut other) = start(&node, &["EVAL_RO", ENDLESS, "0"]);
+    check(&mut queues, &[("INCR n", BUSY)]);
+    check(&mut executes, &[("EXEC", "-EXECABORT Transaction discarded because of: BUSY ")]);
+    check(&mut watches, &[("WATCH n", BUSY), ("MULTI", "OK")]);
+    check(&mut other, &[("MULTI", "OK"), ("DISCARD", "OK"), ("MULTI", "OK"), ("RESET", "RESET")]);
+    check(&mut other, &[("SCRIPT KILL", "OK")]);
+    assert_killed(&mut runner);
+    check(&mut queues, &[("EXEC", "-EXECABORT ")]);
+    check(&mut executes, &[("EXEC", "-ERR EXEC without MULTI")]);
+    check(&mut watches, &[("INCR n", "QUEUED"), ("EXEC", "-EXECABORT "), ("EXISTS n", "0")]);
+}
+
+/// Only an authenticated client with the permission can kill a script or stop the node, and only by the command's configured name.
+#[test]
+fn killing_needs_permission() {
+    let dir = TempDir::new();
+    let renames = ["--rename-command", "SCRIPT", "HIDDEN"];
+    let node = Node::start(dir.path(), &[&FLAGS[..], &renames].concat());
+    let mut runner = node.client();
+    check(
+        &mut runner,
+        &[
+            (HUGE_BUDGET, "OK"),
+            ("ACL SETUSER reader on >pw +ping", "OK"),
+            ("ACL SETUSER default >secret", "OK"),
+        ],
+    );
+    runner.send(&["EVAL_RO", ENDLESS, "0"]).expect("the node reads");
+    let mut reader = connect(&node);
+    check(&mut reader, &[("AUTH reader pw", "OK")]);
+    wait_for_reply(&mut reader, "PING", BUSY);
+    check(&mut reader, &[("HIDDEN KILL", "-NOPERM "), ("SHUTDOWN NOSAVE", "-NOPERM ")]);
+    let mut new = connect(&node);
+    check(
+        &mut new,
+        &[
+            ("HIDDEN KILL", "-NOAUTH "),
+            ("SHUTDOWN NOSAVE", "-NOAUTH "),
+            ("AUTH wrong", "-WRONGPASS "),
+            ("HELLO 2", "-NOAUTH "),
+            ("AUTH secret", "OK"),
+            ("RESET", "RESET"),
+            ("HIDDEN KILL", "-NOAUTH "),
+            ("HELLO 2 AUTH default secret", "[server redis"),
+            ("SCRIPT KILL", "-ERR unknown command"),
+            ("PING", BUSY),
+            ("HIDDEN KILL", "OK"),
+        ],
+    );
+    assert_killed(&mut runner);
+    let log = said(&mut new, "ACL LOG");
+    assert!(log.contains("reason auth") && log.contains("object script|kill"), "{log}");
+}
+
+/// `maxclients` holds during a script, and connections that have closed do not count.
+#[test]
+fn closed_connections_do_not_lock_out_the_killer() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[&FLAGS[..], &["--maxclients", "8"]].concat());
+    let (mut runner, _other) = start(&node, &["EVAL_RO", ENDLESS, "0"]);
+    for _ in 0..20 {
+        let mut client = connect(&node);
+        check(&mut client, &[("PING", BUSY)]);
+        client.finish().expect("it holds");
+        assert!(client.receive().is_err(), "the node closes the connection");
+    }
+    let mut clients = [(); 7].map(|()| connect(&node));
+    assert_eq!(heard(&mut clients[6]), "-ERR max number of clients reached");
+    check(&mut clients[0], &[("SCRIPT KILL", "OK")]);
+    assert_killed(&mut runner);
+}
+
+/// A script that has met an expired key normally runs again after the next tick, but not if it was killed.
+#[test]
+fn a_killed_script_is_not_retried() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &FLAGS);
+    let (mut runner, mut other) = (node.client(), node.client());
+    check(&mut runner, &[(HUGE_BUDGET, "OK"), ("SET key value PX 300", "OK")]);
+    let expired = Instant::now() + Duration::from_millis(350);
+    // The first script keeps the node from deleting the key before the second one reads it.
+    let scripts =
+        format!("EVAL_RO '{ENDLESS}' 0\r\nEVAL_RO 'redis.call(\"GET\", \"key\") {ENDLESS}' 0\r\n");
+    runner.send_raw(scripts.as_bytes()).expect("the node reads");
+    wait_for("the key expires", || (Instant::now() > expired).then_some(()));
+    for _ in 0..2 {
+        wait_for_reply(&mut other, "SCRIPT KILL", "OK");
+    }
+    assert_killed(&mut runner);
+    assert_killed(&mut runner);
+}
+
+/// Neither SIGTERM nor `SHUTDOWN NOSAVE` waits for a read-only script.
+#[test]
+fn a_read_only_script_does_not_block_shutdown() {
+    for by_signal in [true, false] {
+        let dir = TempDir::new();
+        let mut node = Node::start(dir.path(), &FLAGS);
+        let (_runner, mut other) = start(&node, &["EVAL_RO", ENDLESS, "0"]);
+        if by_signal {
+            node.signal("TERM");
+        } else {
+            assert!(other.call(&["SHUTDOWN", "NOSAVE"]).is_err(), "the connection closes");
+        }
+        assert_eq!(node.exit_code(), Some(0));
+    }
+}
+
+/// A logged script cannot be killed. A write before it is acknowledged meanwhile, and during the replay clients get `LOADING`.
+#[test]
+fn a_logged_script_is_unkillable() {
+    let dir = TempDir::new();
+    let log = dir.path().join("log");
+    let path = log.display().to_string();
+    let mut node =
+        Node::start(&dir.path().join("data"), &[&FLAGS[..], &["--logfile", &path]].concat());
+    let (mut runner, mut other) = (node.client(), node.client());
+    check(&mut runner, &[(HUGE_BUDGET, "OK")]);
+    runner
+        .send_raw(format!("INCR n\r\nEVAL '{ENDLESS}' 0\r\n").as_bytes())
+        .expect("the node reads");
+    assert_eq!(heard(&mut runner), "1");
+    wait_for_reply(&mut other, "PING", BUSY);
+    check(
+        &mut other,
+        &[("SCRIPT KILL", "-UNKILLABLE "), ("FUNCTION KILL", "-UNKILLABLE "), ("PING", BUSY)],
+    );
+
+    node.kill();
+    std::fs::remove_file(&log).expect("the log file exists");
+    node.restart();
+    wait_for("the script is replayed", || {
+        std::fs::read_to_string(&log).ok()?.contains("Slow script detected").then_some(())
+    });
+    check(&mut connect(&node), &[("GET n", "-LOADING "), ("SCRIPT KILL", "-LOADING ")]);
+}
+
+/// A follower answers `BUSY` too. It kills its own read-only script, but a logged one ends by its budget, with the same state everywhere.
+#[test]
+fn a_follower_is_busy_without_diverging() {
+    let cluster = Cluster::start(&FLAGS);
+    let leader = cluster.leader();
+    let (mut writer, follower) = (cluster.nodes[leader].client(), &cluster.nodes[(leader + 1) % 3]);
+    let (mut runner, mut other) = start(follower, &["EVAL_RO", ENDLESS, "0"]);
+    check(&mut writer, &[("SET during read", "OK")]);
+    check(&mut other, &[("SCRIPT KILL", "OK"), ("GET during", "read")]);
+    assert_killed(&mut runner);
+
+    check(&mut writer, &[("CONFIG SET script-instructions-max 30000000", "OK")]);
+    let mut rounds = 0;
+    // A round is repeated if its script has ended before the follower's client has seen it.
+    wait_for("UNKILLABLE", || {
+        rounds += 1;
+        let script =
+            format!("EVAL 'redis.call(\"INCR\", \"undone\") {ENDLESS}' 0\r\nINCR rounds\r\n");
+        writer.send_raw(script.as_bytes()).expect("the node reads");
+        let has_seen = wait_for("the script runs or ends", || {
+            let has_seen = said(&mut other, "SCRIPT KILL").starts_with("-UNKILLABLE ");
+            (has_seen || said(&mut other, "GET rounds") == rounds.to_string()).then_some(has_seen)
+        });
+        let stopped = heard(&mut writer);
+        assert!(stopped.contains("budget of instructions"), "{stopped}");
+        assert_eq!(heard(&mut writer), rounds.to_string(), "a proposed write never gets BUSY");
+        has_seen.then_some(())
+    });
+    wait_for_reply(&mut other, "EXISTS undone rounds", "1");
+    cluster.assert_equal();
+}
+
+/// A read that waits for a quorum gets `BUSY`, so that its connection can kill the script.
+#[test]
+fn a_waiting_read_gets_busy() {
+    let mut cluster = Cluster::start(&[&FLAGS[..], &["--request-timeout", "1000s"]].concat());
+    let survivor = cluster.nodes.remove(cluster.leader());
+    let (mut runner, mut reader) = (survivor.client(), survivor.client());
+    check(&mut runner, &[(HUGE_BUDGET, "OK"), ("CLIENT CONSISTENCY STALE", "OK")]);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    survivor.outlive_lease();
+    reader.send_raw(b"UNWATCH\r\nGET key\r\n").expect("the node reads");
+    assert_eq!(heard(&mut reader), "OK");
+    runner.send(&["EVAL_RO", ENDLESS, "0"]).expect("the node reads");
+    assert_eq!(heard(&mut reader), BUSY);
+    check(&mut reader, &[("SCRIPT KILL", "OK")]);
+    assert_killed(&mut runner);
+}
