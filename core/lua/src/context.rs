@@ -12,6 +12,8 @@ pub(crate) struct Context<'h> {
     pub(crate) meter: Meter<'h>,
     /// Whether the script has called `redis.setresp(3)`.
     pub(crate) resp3: Cell<bool>,
+    /// Whether `redis.log` is ignored, because a call repeats the top-level code of its library.
+    pub(crate) mutes_log: Cell<bool>,
     /// The state of `math.random`, once it has been seeded.
     pub(crate) random: Cell<Option<u64>>,
     /// The settings of `cjson` and of each result of `cjson.new`. Those beyond the end have the defaults.
@@ -25,6 +27,7 @@ impl<'h> Context<'h> {
         Self {
             meter: Meter::new(host, instructions_max),
             resp3: Cell::new(false),
+            mutes_log: Cell::new(false),
             random: Cell::new(None),
             json: RefCell::default(),
             registered: RefCell::default(),

@@ -138,8 +138,10 @@ impl ScriptEngine for Engine {
     ) -> Result<Reply<'static>, ScriptFailure> {
         let compiled = self.libraries.get(sha, code, host);
         self.execute(compiled, instructions_max, host, |state| {
+            state.lua().context.mutes_log.set(true);
             register_functions(state)?;
             let lua = state.lua();
+            lua.context.mutes_log.set(false);
             let functions = lua.root_table(Root::Functions);
             lua.set_root(Root::Callback, lua.field(functions, &name.to_ascii_lowercase()));
             set_arguments(lua, keys, argv);

@@ -210,7 +210,9 @@ fn log(arguments: Arguments<'_>) -> Result<Results<'_>> {
             message.extend(text.bytes());
         }
     }
-    meter.with_host(|host| host.log(level as u8, message.bytes()));
+    if !lua.context.mutes_log.get() {
+        meter.with_host(|host| host.log(level as u8, message.bytes()));
+    }
     nothing()
 }
 

@@ -99,3 +99,14 @@ fn functions_and_scripts_have_their_own_globals() {
     assert_eq!(call(&mut engine, code, "f").0, Ok(texts));
     assert_eq!(script(&mut engine), before);
 }
+
+/// Each call runs the top-level code of its library again, which must not repeat that code's log lines.
+#[test]
+fn a_call_logs_only_its_own_lines() {
+    let code = b"redis.log(2, 'loaded') redis.register_function('f', function() redis.log(2, 'called') end)";
+    let (mut engine, mut host) = (Engine::new(), Host::new(BUDGET));
+    assert!(engine.load(code, BUDGET.instructions, &mut host).is_ok());
+    let callee = Callee { name: "f", sha: "1", code };
+    assert_eq!(engine.call(callee, &[], &[], BUDGET.instructions, &mut host), Ok(Reply::Nil));
+    assert_eq!(host.log, [(2, "loaded".to_owned()), (2, "called".to_owned())]);
+}
