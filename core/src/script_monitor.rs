@@ -4,6 +4,7 @@ use crate::acl::Users;
 use crate::commands::function_stats;
 use crate::error::Result;
 use crate::keyspace::Keyspace;
+use crate::pubsub::Subscriber;
 use crate::reply::Reply;
 
 /// Gets control at the metering points of a script.
@@ -33,6 +34,11 @@ impl<'a> RunningScript<'a> {
     /// The ACL users.
     pub const fn users(&self) -> &'a Users {
         &self.keyspace.acl.users
+    }
+
+    /// Whether a client has subscribed to any channel or pattern in the log.
+    pub fn has_subscriptions(&self, client: Subscriber) -> bool {
+        !self.keyspace.pubsub.counts_of(client).is_empty()
     }
 
     /// Whether the code belongs to a library of functions rather than to an `EVAL` or a `SCRIPT LOAD`.

@@ -32,7 +32,7 @@ const CONNECTION_BYTES: usize = 2 << 10;
 /// The memory of a TLS connection, whose library keeps buffers of its own.
 const TLS_CONNECTION_BYTES: usize = 16 << 10;
 
-/// The facts that decide whether a new connection is accepted.
+/// Decides whether a new connection is accepted.
 pub(crate) struct Admission<'a> {
     pub(crate) config: &'a Config,
     pub(crate) budget: &'a Rc<Budget>,

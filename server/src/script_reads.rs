@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use steadfast_core::commands::{CommandSpec, resolve};
 use steadfast_core::entry;
+use steadfast_core::error::ReplyError;
 use steadfast_core::pubsub::Subscriber;
 use steadfast_core::reply::Reply;
 use steadfast_core::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
@@ -20,6 +21,10 @@ use crate::client::Client;
 use crate::permission::UserName;
 use crate::refusal;
 use crate::shell::Shell;
+
+const REPLACED_DURING_PAUSE: ReplyError = ReplyError::fixed(
+    "TRYAGAIN the script was replaced by one that may write, and writes are paused; it was not run. Send it again",
+);
 
 impl<C: Clock> Shell<C> {
     /// Runs the script at the head of a client's reply queue at log time `clock`. Returns whether it was answered.
@@ -120,8 +125,13 @@ impl<C: Clock> Shell<C> {
     /// Sends the script at the head of the reply queue through the log, because it was replaced or flushed while it waited. No later write
     /// of its connection has been proposed, as that would have taken the script along. Returns whether it was answered with an error.
     fn propose_script(&mut self, client: &Rc<Client>, spec: &CommandSpec) -> bool {
-        let admitted =
-            if self.closing { Err(refusal::shutting_down()) } else { self.admit_write(spec.name) };
+        let admitted = if self.closing {
+            Err(refusal::shutting_down())
+        } else if self.pause.is_some() {
+            Err(REPLACED_DURING_PAUSE)
+        } else {
+            self.admit_write(spec.name)
+        };
         if let Err(error) = admitted {
             self.activity.refuse(Some(spec.name), &error);
             return answer_head(client, self.machine.applied_index(), Reply::Error(error));

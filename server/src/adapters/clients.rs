@@ -284,7 +284,7 @@ impl SecureStream {
         }
     }
 
-    /// As `write`, but without the event loop.
+    /// Encrypts and sends `bytes` with a non-blocking system call, while a script occupies the event loop.
     fn write_now(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.taken == 0 {
             self.taken = self.ready_now()?.get_mut().1.writer().write(bytes)?;

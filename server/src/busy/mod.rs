@@ -65,6 +65,7 @@ struct Counts {
 
 /// The fields of the shell that are available while a script runs.
 pub(crate) struct NodeParts<'a> {
+    pub(crate) id: u64,
     pub(crate) config: &'a Config,
     pub(crate) status: &'a Status,
     pub(crate) budget: &'a Rc<Budget>,
@@ -86,7 +87,7 @@ impl NodeParts<'_> {
     }
 }
 
-/// Builds the [`Monitored`] surroundings of a shell. A method could not leave the state machine free to be borrowed.
+/// Builds a [`Monitored`] from the fields of a shell. A method could not leave the state machine free to be borrowed.
 macro_rules! monitored {
     ($shell:ident, $reading_client:expr) => {
         $crate::busy::Monitored::new(
@@ -94,6 +95,7 @@ macro_rules! monitored {
             &mut $shell.busy,
             &$shell.clock,
             $crate::busy::NodeParts {
+                id: $shell.origin.node,
                 config: &$shell.config,
                 status: &$shell.status,
                 budget: &$shell.budget,
@@ -111,7 +113,7 @@ macro_rules! monitored {
 }
 pub(crate) use monitored;
 
-/// Surroundings that serve clients during long scripts. Call [`Shell::end_busy`] after using them.
+/// Runs scripts, and serves clients during long ones. Call [`Shell::end_busy`] after using it.
 pub(crate) struct Monitored<'a, C> {
     lua: &'a mut LuaSurroundings,
     monitor: Monitor<'a, C>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use steadfast_core::acl::{Context, DEFAULT, Denied, Users};
 use steadfast_core::commands::Flags;
 use steadfast_core::error::ReplyError;
-use steadfast_core::pubsub::Counts as Subscriptions;
+use steadfast_core::pubsub::{Counts as Subscriptions, Subscriber};
 use steadfast_core::reply::Reply;
 use steadfast_core::script_monitor::RunningScript;
 use steadfast_replication::ports::Clock;
@@ -132,7 +132,8 @@ impl<'a, 'n> Responder<'a, 'n> {
         session.last_command = found.as_ref().map_or("NULL", |found| found.name());
         let action = found.and_then(|found| {
             self.check_permission(&session, found, argv)?;
-            self.execute(&mut session, client.subscriber.get(), found.name(), argv)
+            let is_subscriber = client.subscriber.get() && self.is_subscribed(&session);
+            self.execute(&mut session, is_subscriber, found.name(), argv)
         });
         if let Ok(Action::Reply(Reply::Error(error))) = &action {
             self.count_error(None, error);
@@ -150,11 +151,19 @@ impl<'a, 'n> Responder<'a, 'n> {
         client.charge_session();
     }
 
+    fn is_subscribed(&self, session: &Session) -> bool {
+        let client = Subscriber { node: self.node.id, client: session.id };
+        !session.events.counts().is_empty() || self.script.has_subscriptions(client)
+    }
+
     fn check_permission(&mut self, session: &Session, found: Found, argv: &[&[u8]]) -> Result<()> {
         if found.flags().has(Flags::NO_AUTH) {
             return Ok(());
         }
-        self.check_serving()?;
+        // Without MULTI, the commands that follow it would run one by one once the node serves.
+        if !matches!(found.name(), "MULTI" | "DISCARD") {
+            self.check_serving()?;
+        }
         if self.must_authenticate(session) {
             return Err(refusal::no_auth());
         }

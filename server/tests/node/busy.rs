@@ -112,6 +112,7 @@ fn busy_aborts_transactions() {
     for client in [&mut queues, &mut executes] {
         check(client, &[("MULTI", "OK"), ("INCR n", "QUEUED")]);
     }
+    check(&mut watches, &[("SUBSCRIBE c", "[subscribe"), ("UNSUBSCRIBE", "[unsubscribe")]); // a former subscriber is an ordinary client
     let (mut runner, mut other) = start(&node, &["EVAL_RO", ENDLESS, "0"]);
     check(&mut queues, &[("INCR n", BUSY)]);
     check(&mut executes, &[("EXEC", "-EXECABORT Transaction discarded because of: BUSY ")]);

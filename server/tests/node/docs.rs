@@ -256,7 +256,7 @@ const WHOLE_CLUSTER: &str = "of the whole cluster";
 
 const SCRIPTS: &str = "is stopped by a budget of instructions and memory, and then writes nothing, instead of by time; of the node's \
     commands only SELECT, INFO, LASTSAVE and WAIT can be called, with replies that are equal on every replica (docs/consistency.md); \
-    tables whose keys are objects have no order; settings of `cjson` \
+    settings of `cjson` \
     last as long as the script; `cjson` nests 1,000 deep when it encodes and 3,000 when it decodes, whatever is set; \
     `redis.set_repl` has no effect; `os.clock` counts instructions";
 
