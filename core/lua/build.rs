@@ -21,7 +21,6 @@ const PATCHES: &[Patch] = &[
     ("ltable.c", "hashpointer(t, gcvalue(key))", "hashmod(t, gcvalue(key)->gch.id)"),
     // A removed key must not keep the address of a freed object, because `next` would mistake a new object for it. The key now stays
     // alive, unless it is weak. A collected weak key is replaced by a value that no script can create.
-    ("lgc.c", "static void removeentry (Node *n) {", "static void unused_removeentry (Node *n) {"),
     (
         "lgc.c",
         "removeentry(n);  /* remove empty entries */",
@@ -57,6 +56,14 @@ const PATCHES: &[Patch] = &[
     ("lstrlib.c", "const char *s1=s+init;", "@ ms.depth = 0;"),
     ("lstrlib.c", "const char *src;", "@ ms.depth = 0;"),
     ("lstrlib.c", "ms.src_init = src;", "@ ms.depth = 0;"),
+    // The bits of a NaN depend on the processor, and would select the chain that a lookup walks.
+    ("ltable.c", "luai_numeq(n, 0)", "@ || luai_numisnan(n)"),
+    // A lookup in a large heap may miss the processor's caches.
+    (
+        "ltable.c",
+        "const TValue *luaH_get (Table *t, const TValue *key) {",
+        "@ sf.fuel -= sf.lookup_cost;",
+    ),
     // Converting a number that is out of range gives different results on different processors.
     ("lstrlib.c", "(int)luaL_checknumber(L, arg)", "sf_to_int(luaL_checknumber(L, arg))"),
     ("lstrlib.c", "(LUA_INTFRM_T)luaL_checknumber(L, arg)", "sf_to_long(luaL_checknumber(L, arg))"),

@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::error::{ReplyError, Result};
-use crate::script::{ScriptFlags, sha1_hex};
+use crate::script::{ScriptFlags, sha1_hex, split_shebang};
 use crate::scripts::ScriptSha;
 use crate::words::words;
 use crate::xxh3::xxh3_128;
@@ -49,8 +49,7 @@ impl<'a> Head<'a> {
         if !text.starts_with(b"#!") {
             return Err(ReplyError::fixed("ERR Missing library metadata"));
         }
-        let end = text.iter().position(|byte| *byte == b'\n').ok_or(INVALID)?;
-        let (line, code) = text.split_at(end);
+        let (line, code) = split_shebang(text).ok_or(INVALID)?;
         let mut said = words(line).ok_or(INVALID)?.into_iter();
         let engine = said.next().unwrap_or_default();
         let mut name = None;

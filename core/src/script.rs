@@ -246,9 +246,8 @@ impl<'a> Script<'a> {
             return Ok(script);
         }
         script.is_declared = true;
-        let end = body.iter().position(|byte| *byte == b'\n');
-        let end = end.ok_or(ReplyError::fixed("ERR Invalid script shebang"))?;
-        let (line, code) = body.split_at(end);
+        let (line, code) =
+            split_shebang(body).ok_or(ReplyError::fixed("ERR Invalid script shebang"))?;
         script.code = code;
         let unknown = |text: &[u8], word: &[u8]| ReplyError::made([text, word].concat());
         let invalid = ReplyError::fixed("ERR Invalid engine in script shebang");
@@ -271,6 +270,12 @@ impl<'a> Script<'a> {
         }
         Ok(script)
     }
+}
+
+/// Splits `text` before its first line end. Returns `None` if there is none within 1024 bytes: the line is parsed for every call, and
+/// that work is not charged.
+pub(crate) fn split_shebang(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    text.iter().take(1024).position(|byte| *byte == b'\n').map(|end| text.split_at(end))
 }
 
 /// Lower-case hex SHA-1, the name of a script.

@@ -70,12 +70,12 @@ impl ScriptReport {
     }
 
     pub(crate) fn record_call(&mut self, db: usize, argv: &[&[u8]]) {
-        if self.calls_bytes >= CALLS_BYTES_MAX {
+        self.has_contents = true;
+        let bytes = argv.iter().map(|argument| argument.len() + ARGUMENT_OVERHEAD_BYTES).sum();
+        self.calls_bytes = self.calls_bytes.saturating_add(bytes);
+        if self.calls_bytes > CALLS_BYTES_MAX {
             return;
         }
-        self.has_contents = true;
-        self.calls_bytes +=
-            argv.iter().map(|argument| argument.len() + ARGUMENT_OVERHEAD_BYTES).sum::<usize>();
         self.calls.push((db, argv.iter().map(|argument| argument.to_vec()).collect()));
     }
 

@@ -2,7 +2,7 @@
 
 use smallvec::smallvec;
 
-use crate::numbers::{is_space, print_general, read_number, truncate};
+use crate::numbers::{DIGITS, is_space, print_general, read_number, truncate};
 use crate::vm::{Arguments, Error, Lua, Native, Results, Str, Table, Value};
 
 /// The result of a library function, or of a part of one.
@@ -57,7 +57,9 @@ impl<'a> Lua<'a> {
     pub(crate) fn to_str(self, value: Value<'a>) -> Option<Str<'a>> {
         match value {
             Value::String(text) => Some(text),
-            Value::Number(number) => Some(self.intern(&print_general(number, 14, self.meter()))),
+            Value::Number(number) => {
+                Some(self.intern(&print_general(number, DIGITS, self.meter())))
+            }
             _ => None,
         }
     }

@@ -20,7 +20,7 @@ const INSTRUCTIONS_MAX: u64 = INSTRUCTIONS_PER_SECOND;
 const CACHE_BYTES_MAX: usize = 4 << 20;
 
 const TOO_COMPLEX: ReplyError = ReplyError::fixed(
-    "ERR the script is too long to be compiled, or has too many branches; nothing was run. Divide it into several",
+    "ERR the script is too long to be compiled, or has too many branches; nothing was run. Split it into several scripts",
 );
 
 /// Compiled code.
@@ -31,8 +31,31 @@ pub(crate) struct Compiled {
     pub(crate) bytes: usize,
     /// What compiling has cost.
     pub(crate) instructions: u64,
+    text_bytes: usize,
     /// The most memory that compiling has reserved.
     peak_bytes: usize,
+}
+
+impl Compiled {
+    const fn cached_bytes(&self) -> usize {
+        self.text_bytes + self.bytes
+    }
+
+    /// The part of the cost of compiling that each run pays. Most runs find their code in the cache, but any replica may not, and larger
+    /// code is less likely to stay there.
+    pub(crate) fn instructions_per_run(&self) -> u64 {
+        let share = self.cached_bytes().clamp(CACHE_BYTES_MAX / 8, CACHE_BYTES_MAX);
+        self.instructions * share as u64 / CACHE_BYTES_MAX as u64
+    }
+}
+
+/// An entry of the cache.
+struct Cached {
+    /// Two texts can have the same SHA-1, and must not be confused on the replicas that have cached one of them.
+    text: Box<[u8]>,
+    compiled: Rc<Compiled>,
+    /// The value of `Compiler::uses` at the last use.
+    last_use: u64,
 }
 
 /// A failure to compile, and the instructions to charge for it.
@@ -43,8 +66,8 @@ pub(crate) struct Compiler {
     kind: Kind,
     /// Built on first use, with its size in bytes.
     sandbox: Option<(Rc<Frozen>, usize)>,
-    /// By SHA-1, with the value of `uses` at the last use.
-    cache: BTreeMap<Box<str>, (Rc<Compiled>, u64)>,
+    /// By SHA-1.
+    cache: BTreeMap<Box<str>, Cached>,
     cache_bytes: usize,
     uses: u64,
 }
@@ -72,7 +95,9 @@ impl Compiler {
         host: &mut dyn ScriptHost,
     ) -> Result<Rc<Compiled>, Failed> {
         self.uses += 1;
-        if let Some((compiled, last_use)) = self.cache.get_mut(sha) {
+        if let Some(Cached { text: cached, compiled, last_use }) = self.cache.get_mut(sha)
+            && **cached == *text
+        {
             *last_use = self.uses;
             if compiled.peak_bytes > 0 {
                 let mut host = CompilerHost::new(host);
@@ -82,19 +107,24 @@ impl Compiler {
             return Ok(Rc::clone(compiled));
         }
         let compiled = Rc::new(self.compile(text, host)?);
-        if compiled.bytes <= CACHE_BYTES_MAX {
-            self.cache_bytes += compiled.bytes;
-            self.cache.insert(sha.into(), (Rc::clone(&compiled), self.uses));
-            self.evict();
+        if compiled.cached_bytes() <= CACHE_BYTES_MAX {
+            self.insert(
+                sha,
+                Cached { text: text.into(), compiled: Rc::clone(&compiled), last_use: self.uses },
+            );
         }
         Ok(compiled)
     }
 
-    fn evict(&mut self) {
+    fn insert(&mut self, sha: &str, entry: Cached) {
+        self.cache_bytes += entry.compiled.cached_bytes();
+        self.cache_bytes -=
+            self.cache.insert(sha.into(), entry).map_or(0, |old| old.compiled.cached_bytes());
         while self.cache_bytes > CACHE_BYTES_MAX {
-            let oldest = self.cache.iter().min_by_key(|(_, (_, last_use))| *last_use);
+            let oldest = self.cache.iter().min_by_key(|(_, entry)| entry.last_use);
             let sha = oldest.expect("the bytes belong to entries").0.clone();
-            self.cache_bytes -= self.cache.remove(&sha).map_or(0, |(compiled, _)| compiled.bytes);
+            self.cache_bytes -=
+                self.cache.remove(&sha).map_or(0, |old| old.compiled.cached_bytes());
         }
     }
 
@@ -119,7 +149,13 @@ impl Compiler {
         let (instructions, bytes) = (context.meter.instructions(), context.meter.used_bytes());
         drop(context);
         match outcome {
-            Ok(Ok(state)) => Ok(Compiled { state, bytes, instructions, peak_bytes: host.peak }),
+            Ok(Ok(state)) => Ok(Compiled {
+                state,
+                bytes,
+                instructions,
+                text_bytes: text.len(),
+                peak_bytes: host.peak,
+            }),
             Ok(Err(error)) => Err((ScriptFailure::Error(error), instructions)),
             Err(_) if instructions > INSTRUCTIONS_MAX => {
                 Err((ScriptFailure::Error(TOO_COMPLEX), instructions))

@@ -12,6 +12,8 @@ use crate::vm::{Lua, Str, Table, Value};
 
 /// The deepest nesting of a script's result.
 const DEPTH_MAX: usize = 128;
+/// The cost of printing a double when the reply is encoded.
+const DOUBLE_INSTRUCTIONS: u64 = 100;
 /// Bytes that the allocator adds to a string or an array of a reply.
 const ALLOCATION_BYTES: usize = 24;
 /// Bytes that an element of a reply takes, apart from its contents.
@@ -184,6 +186,7 @@ impl<'a> ToReply<'a> {
             return Some(Reply::Status(self.line(text).into()));
         }
         if let Value::Number(number) = field("double") {
+            self.lua.meter().charge(DOUBLE_INSTRUCTIONS);
             return Some(Reply::Double(canonical(number)));
         }
         if let Value::String(digits) = field("big_number") {

@@ -29,8 +29,6 @@ use crate::context::Context;
 use crate::sandbox::Kind;
 use crate::vm::{Lua, Root, State, Thrown, Value};
 
-/// Each run pays one part in this many of the cost of compiling. Most runs find their code in the cache, but any replica may not.
-const COMPILE_COST_DIVISOR: u64 = 16;
 /// The cost of creating and discarding a state, in instructions.
 const STATE_INSTRUCTIONS: u64 = 100;
 
@@ -68,7 +66,7 @@ impl Engine {
         let compiled = self.record_compilation(compiled)?;
         let context = Context::new(host, instructions_max);
         let outcome = context.meter.contain(|| {
-            context.meter.charge(STATE_INSTRUCTIONS + compiled.instructions / COMPILE_COST_DIVISOR);
+            context.meter.charge(STATE_INSTRUCTIONS + compiled.instructions_per_run());
             context.meter.hold(compiled.bytes);
             vm::run(&compiled.state, &context, work)
         });
@@ -166,9 +164,9 @@ impl ScriptEngine for Engine {
 }
 
 fn set_arguments(lua: Lua<'_>, keys: &[&[u8]], argv: &[&[u8]]) {
-    for (root, words) in [(Root::Keys, keys), (Root::Arguments, argv)] {
-        let table = lua.table(words.len());
-        (1..).zip(words).for_each(|(index, word)| lua.set_at(table, index, lua.string(word)));
+    for (root, strings) in [(Root::Keys, keys), (Root::Arguments, argv)] {
+        let table = lua.table(strings.len());
+        (1..).zip(strings).for_each(|(index, string)| lua.set_at(table, index, lua.string(string)));
         lua.set_root(root, Value::Table(table));
     }
 }
@@ -194,7 +192,8 @@ fn reply<'a>(
     kind: Kind,
 ) -> Result<Reply<'static>, ReplyError> {
     outcome.map(|value| convert::to_reply(lua, value)).map_err(|Thrown { value, line }| {
-        let place = format!(" script: {name}, on {}:{line}.", kind.chunk_name().to_string_lossy());
-        convert::to_error(lua, value, "", &place)
+        let location =
+            format!(" script: {name}, on {}:{line}.", kind.chunk_name().to_string_lossy());
+        convert::to_error(lua, value, "", &location)
     })
 }

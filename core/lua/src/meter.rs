@@ -127,6 +127,11 @@ impl<'h> Meter<'h> {
         self.used_bytes.get()
     }
 
+    /// The additional cost of a table lookup, in instructions. The larger the heap, the more lookups miss the processor's caches.
+    pub(crate) fn lookup_cost(&self) -> u64 {
+        (self.used_bytes() as u64 >> 22).min(10)
+    }
+
     /// Charges the time and the memory of a new block, before it is allocated.
     #[inline]
     pub(crate) fn allocate(&self, bytes: usize) {

@@ -5,6 +5,8 @@ use steadfast_core::number::print_double;
 
 use crate::meter::{Meter, VALUE_INSTRUCTIONS};
 
+/// The precision with which Lua converts numbers to strings.
+pub(crate) const DIGITS: usize = 14;
 /// The cost of a function such as `pow` or `log`, in instructions.
 pub(crate) const MATH_INSTRUCTIONS: u64 = 16;
 /// The cost of parsing a number of more than 19 digits, which may need arbitrary precision.

@@ -193,7 +193,7 @@ impl ScriptHost for Txn<'_> {
             }
             None => match server_command(name) {
                 Some((group, spec)) => Asked::new(*group, spec, None, argv),
-                // A gateway's: no script can call it, and only who may do everything is told that it may be called.
+                // Scripts cannot call a command of the gateway. Only an unrestricted user passes the check.
                 None => Asked::new(Group::Server, &OF_GATEWAYS, None, argv),
             },
         };

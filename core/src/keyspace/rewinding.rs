@@ -1,4 +1,4 @@
-//! The way back: what a command has changed is undone, and a script that begins again finds everything as it was.
+//! Rolls back a command, a script or a request. A request that runs again finds the state as it was.
 
 use super::{Keyspace, Place, WHOLE};
 use crate::digest::rehashed_range;
@@ -8,7 +8,7 @@ use crate::telling::Lookups;
 use crate::undo::{Kept, Undo};
 use crate::waiters::Waiter;
 
-/// Where everything stood to which a script adds: nothing may tell that it has run before.
+/// The point to which a script or a request is rolled back.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Start {
     /// Of the undo list: what was changed since can be taken back by itself as well.

@@ -322,6 +322,15 @@ fn short_commands_stay_cheap() {
     }
 }
 
+/// The first line of a script is parsed without being charged, so its length is limited.
+#[test]
+fn a_long_shebang_is_rejected() {
+    let mut world = world();
+    let body = |flags| format!("#!lua{}\nreturn 1", " flags=".repeat(flags));
+    assert_eq!(eval(&mut world, &body(100), &[]), ":1");
+    assert_eq!(eval(&mut world, &body(200), &[]), "-ERR Invalid script shebang");
+}
+
 /// A database that is flushed has to be made again.
 #[test]
 fn flushing_again_and_again_is_paid_for() {

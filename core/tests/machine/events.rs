@@ -23,7 +23,7 @@ fn told(heard: &Heard) -> Vec<String> {
     heard.messages.iter().map(|(_, message, _)| event(message)).collect()
 }
 
-/// A command that panics, a script whose budget runs out and one that begins again tell nothing of what is taken back, settings included.
+/// Changes that are rolled back cause no notifications.
 #[test]
 fn what_is_taken_back_is_not_told() {
     let mut world = listening("EA");

@@ -64,7 +64,7 @@ fn subscriptions_end_with_their_incarnation() {
     assert_ne!(world.machine.digest(), bare);
 }
 
-/// A command that panics, a script whose budget runs out and one that begins again publish nothing by what is taken back.
+/// A command that is rolled back publishes nothing.
 #[test]
 fn what_is_taken_back_is_not_published() {
     let mut world = World::new();

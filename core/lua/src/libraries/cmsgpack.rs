@@ -1,15 +1,15 @@
-//! The library `cmsgpack`: Lua values as MessagePack and back, as lua-cmsgpack 0.4 has it in Redis.
+//! The library `cmsgpack`: converts Lua values to MessagePack and back, compatible with lua-cmsgpack 0.4 in Redis.
 
 use crate::arguments::{Result, bad_argument, error, one};
 use crate::meter::{Output, VALUE_INSTRUCTIONS};
 use crate::numbers::{canonical, is_equal, truncate};
 use crate::vm::{Arguments, Error, Lua, Results, Table, Value};
 
-/// Nesting that is written; deeper tables become nil.
+/// `pack` writes tables that are nested deeper as nil.
 const PACKED_DEPTH_MAX: usize = 16;
-/// Nesting that is read: what Lua's stack holds in Redis.
+/// The deepest nesting that `unpack` reads. Redis runs out of Lua stack beyond it.
 const DEPTH_MAX: usize = 3999;
-/// Values that one call answers, likewise.
+/// The most values that one call returns, for the same reason.
 const RESULTS_MAX: usize = 7999;
 
 pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
@@ -153,13 +153,13 @@ fn unpack(arguments: Arguments<'_>, limit: i64, offset: i64) -> Result<Results<'
     Ok(values)
 }
 
-/// A table that is being filled, and the values that it still waits for.
+/// A table that is being filled, and how many values it still needs.
 enum Open<'a> {
     Array { table: Table<'a>, next: usize, left: usize },
     Map { table: Table<'a>, key: Option<Value<'a>>, left: usize },
 }
 
-/// What begins at a place of the input.
+/// A complete value, or the header of a table with its length.
 enum Piece<'a> {
     Value(Value<'a>),
     Array(usize),
@@ -179,13 +179,13 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// An unsigned number of so many bytes.
+    /// Reads an unsigned big-endian integer.
     fn number(&mut self, bytes: usize) -> Result<u64> {
         let bytes = self.take(bytes)?;
         Ok(bytes.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte)))
     }
 
-    /// A signed one.
+    /// Reads a signed big-endian integer.
     fn signed(&mut self, bytes: usize) -> Result<Value<'a>> {
         let shift = 64 - 8 * bytes as u32;
         let number = (self.number(bytes)? << shift).cast_signed() >> shift;
@@ -197,7 +197,7 @@ impl<'a> Reader<'a> {
         Ok(self.lua.string(bytes))
     }
 
-    /// What comes next. The length behind the first byte is looked at whole, so that a cut one is missing bytes.
+    /// Reads the next value or table header.
     fn piece(&mut self) -> Result<Piece<'a>> {
         self.lua.meter().charge(VALUE_INSTRUCTIONS);
         let kind = self.take(1)?.first().copied().unwrap_or_default();
@@ -232,7 +232,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// One value, with all that is in it.
+    /// Reads one value, including nested tables.
     fn value(&mut self) -> Result<Value<'a>> {
         let mut open: Vec<Open<'a>> = Vec::new();
         loop {
@@ -281,7 +281,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The innermost table, if nothing is missing in it.
+/// Removes and returns the innermost table if it is complete.
 fn closed<'a>(open: &mut Vec<Open<'a>>) -> Option<Value<'a>> {
     match open.last()? {
         Open::Array { table, left: 0, .. } | Open::Map { table, left: 0, key: None } => {

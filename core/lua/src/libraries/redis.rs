@@ -1,7 +1,9 @@
 //! The library `redis`. See <https://redis.io/docs/latest/develop/programmability/lua-api/>.
 
 use smallvec::SmallVec;
-use steadfast_core::commands::{FAMILIES, GATEWAY_COMMANDS, is_container_of, lookup};
+use steadfast_core::commands::{
+    FAMILIES, GATEWAY_COMMANDS, REDIS_VERSION, is_container_of, lookup,
+};
 use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
 use steadfast_core::script::sha1_hex;
@@ -17,12 +19,12 @@ const COMMAND_INSTRUCTIONS: u64 = 100;
 /// The cost of searching all commands for a name, and of writing a log line.
 const SLOW_CALL_INSTRUCTIONS: u64 = 1000;
 
-/// The words of a command. They borrow from the Lua state.
+/// The name and arguments of a command. They borrow from the Lua state.
 type Command<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// The part of the library that is also available while a library of functions is loaded.
 pub(super) fn common(lua: Lua<'_>) -> Table<'_> {
-    let redis = lua.table_with("REDIS_VERSION", lua.string("7.4.1"));
+    let redis = lua.table_with("REDIS_VERSION", lua.string(REDIS_VERSION));
     lua.set_field(redis, "REDIS_VERSION_NUM", Value::Number(f64::from(0x0007_0401)));
     for (level, name) in (0..).zip(["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"]) {
         lua.set_field(redis, name, Value::Number(f64::from(level)));

@@ -1,4 +1,4 @@
-//! The library `struct`: numbers and strings to bytes and back, by a format, as Redis has it.
+//! The library `struct`: packs numbers and strings into bytes by a format string, as in Redis.
 
 use crate::arguments::{Result, bad_argument, error, one};
 use crate::meter::{Meter, Output, VALUE_INSTRUCTIONS};
@@ -7,7 +7,7 @@ use crate::vm::{Arguments, Error, Lua, Results, Table, Value};
 
 const INTEGER_BYTES_MAX: usize = 32;
 const ALIGNMENT_MAX: i32 = 8;
-/// Values that a call may answer: what Lua's stack holds in Redis.
+/// The most values that one call returns. Redis runs out of Lua stack beyond it.
 const RESULTS_MAX: usize = 7997;
 
 pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
@@ -16,7 +16,7 @@ pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
     table
 }
 
-/// A format, being read, and what it said so far about order and alignment.
+/// The rest of a format string, with the current byte order and alignment.
 struct Format<'a> {
     text: &'a [u8],
     meter: &'a Meter<'a>,
@@ -24,7 +24,7 @@ struct Format<'a> {
     align: usize,
 }
 
-/// One option of a format: its letter, the bytes that it says, and those that align it.
+/// One option of a format: its letter, its size, and the padding before it, in bytes.
 struct Item {
     option: u8,
     size: usize,
@@ -32,7 +32,7 @@ struct Item {
 }
 
 impl<'a> Format<'a> {
-    /// As a C string: up to the first zero byte.
+    /// The format ends at its first zero byte, as a C string does.
     fn new(text: &'a [u8], meter: &'a Meter<'a>) -> Self {
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
         meter.charge(end as u64);
@@ -50,7 +50,7 @@ impl<'a> Format<'a> {
         Ok(number.unwrap_or(default))
     }
 
-    /// The next option, for something that stands at `position`.
+    /// Reads the next option, for a value at offset `position`.
     fn next(&mut self, position: usize) -> Result<Option<Item>> {
         let Some((&option, rest)) = self.text.split_first() else { return Ok(None) };
         self.meter.charge(VALUE_INSTRUCTIONS);
@@ -81,7 +81,7 @@ impl<'a> Format<'a> {
         Ok(Some(Item { option, size, padding }))
     }
 
-    /// What an option that stands for no bytes says.
+    /// Applies an option that sets the byte order or the alignment.
     fn control(&mut self, option: u8) -> Result<()> {
         match option {
             b' ' => {}
@@ -102,7 +102,7 @@ impl<'a> Format<'a> {
         Ok(())
     }
 
-    /// Bytes of the processor's order in that of the format, or back.
+    /// Converts between little-endian and the byte order of the format.
     fn ordered<const N: usize>(&self, mut bytes: [u8; N]) -> [u8; N] {
         if self.is_big_endian {
             bytes.reverse();
@@ -156,7 +156,7 @@ fn pack(arguments: Arguments<'_>) -> Result<Results<'_>> {
     one(arguments.lua.string(out.bytes()))
 }
 
-/// What is missing counts as a nil here.
+/// Redis reports a missing argument of `pack` as nil.
 fn present<T>(arguments: Arguments<'_>, at: usize, read: Result<T>) -> Result<T> {
     read.map_err(|error| match error {
         Error::Argument(_, text) if at > arguments.count() => {
@@ -166,7 +166,7 @@ fn present<T>(arguments: Arguments<'_>, at: usize, read: Result<T>) -> Result<T>
     })
 }
 
-/// The low bytes of a number first.
+/// Converts a number to a little-endian integer.
 fn integer_bytes(number: f64) -> [u8; 8] {
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
     if number >= LIMIT {
@@ -176,7 +176,7 @@ fn integer_bytes(number: f64) -> [u8; 8] {
     }
 }
 
-/// An integer of so many bytes. Those of more than eight keep their last ones, as in Redis.
+/// Reads an integer. As in Redis, only its lowest eight bytes count.
 fn integer_of(bytes: &[u8], is_big_endian: bool, is_signed: bool) -> f64 {
     let add = |sum: u64, byte: &u8| (sum << 8) | u64::from(*byte);
     let sum =
@@ -248,7 +248,7 @@ fn unpack(arguments: Arguments<'_>) -> Result<Results<'_>> {
     Ok(results)
 }
 
-/// The size of a `c0`: the value before it.
+/// The size of a `c0` is the value that was unpacked before it.
 fn said_size<'a>(lua: Lua<'a>, value: Option<Value<'a>>) -> Result<usize> {
     let number = value.and_then(|value| lua.to_number(value));
     let number = number.ok_or_else(|| error("format 'c0' needs a previous size"))?;

@@ -15,8 +15,6 @@ use crate::numbers;
 
 /// The cost of calling a Rust function, in instructions.
 const CALL_INSTRUCTIONS: u64 = 6;
-/// The precision with which Lua converts numbers to strings.
-const NUMBER_DIGITS: usize = 14;
 
 /// # Safety
 /// As for [`Running::current`].
@@ -55,8 +53,7 @@ unsafe extern "C-unwind" fn steadfast_lua_allocate(
 #[unsafe(no_mangle)]
 unsafe extern "C-unwind" fn steadfast_lua_refuel() {
     // SAFETY: A state is running.
-    let running = unsafe { Running::current() };
-    running.context.meter.charge(running.take_instructions());
+    unsafe { Running::current() }.refuel();
 }
 
 #[unsafe(no_mangle)]
@@ -121,7 +118,7 @@ unsafe extern "C-unwind" fn steadfast_lua_hash(bytes: *const u8, length: usize) 
 unsafe extern "C-unwind" fn steadfast_lua_print_number(buffer: *mut u8, number: f64) {
     // SAFETY: A state is running, and the buffer has `NUMBER_TEXT_BYTES`.
     unsafe {
-        let text = numbers::print_general(number, NUMBER_DIGITS, meter());
+        let text = numbers::print_general(number, numbers::DIGITS, meter());
         assert!(text.len() < ffi::NUMBER_TEXT_BYTES);
         copy_nonoverlapping(text.as_ptr(), buffer, text.len());
         buffer.add(text.len()).write(0);

@@ -52,6 +52,7 @@ pub(super) struct StringHeader {
 #[repr(C)]
 pub(super) struct Thread {
     pub(super) fuel: c_long,
+    pub(super) lookup_cost: c_long,
     pub(super) running: *const c_void,
     pub(super) collect: c_int,
     pub(super) line: c_int,

@@ -65,10 +65,11 @@ double steadfast_lua_pow(double base, double exponent);
 
 /* The script that runs on this thread. It is thread-local because many of Lua's functions have no `lua_State` argument. */
 static _Thread_local struct sf_thread {
-  long fuel;     /* instructions until the next report to Rust */
-  void *running; /* owned by Rust */
-  int collect;   /* whether to collect garbage at the next safe point */
-  int line;      /* the script's line at the last uncaught error */
+  long fuel;        /* instructions until the next report to Rust */
+  long lookup_cost; /* additional instructions for a table lookup */
+  void *running;    /* owned by Rust */
+  int collect;      /* whether to collect garbage at the next safe point */
+  int line;         /* the script's line at the last uncaught error */
 } sf __attribute__((tls_model("initial-exec")));
 
 static inline __attribute__((always_inline)) void sf_charge(size_t instructions) {

@@ -72,6 +72,13 @@ impl Running<'_> {
         (FUEL - left) as u64
     }
 
+    /// Charges the interpreter's instructions, and updates its prices.
+    pub(super) fn refuel(&self) {
+        self.context.meter.charge(self.take_instructions());
+        // SAFETY: As above.
+        unsafe { (*self.thread).lookup_cost = self.context.meter.lookup_cost() as c_long };
+    }
+
     /// Tells the interpreter whether the meter wants a collection.
     #[inline]
     pub(super) fn update_collection(&self) {
@@ -136,7 +143,13 @@ fn enter<T>(
         let context = &*std::ptr::from_ref(context).cast::<Context<'_>>();
         let running = Running { heap, context, thread };
         let pointer = (&raw const running).cast();
-        thread.write(ffi::Thread { fuel: FUEL, running: pointer, collect: 0, line: 0 });
+        thread.write(ffi::Thread {
+            fuel: FUEL,
+            lookup_cost: 0,
+            running: pointer,
+            collect: 0,
+            line: 0,
+        });
         let state = match parent {
             Some(parent) => ffi::sf_open_child(parent.state),
             None => ffi::sf_open(),
@@ -247,7 +260,7 @@ impl<'a> Lua<'a> {
     /// The instructions that this run has used so far.
     pub(crate) fn instructions(self) -> u64 {
         // SAFETY: A `Lua` exists only while its state runs.
-        self.meter().charge(unsafe { Running::current() }.take_instructions());
+        unsafe { Running::current() }.refuel();
         self.meter().instructions()
     }
 }

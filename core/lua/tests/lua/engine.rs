@@ -242,7 +242,7 @@ fn costs_are_stable() {
         assert!(Host::new(BUDGET).run(&mut engine, body, u64::MAX).is_ok(), "{body}");
         engine.last_run_instructions()
     });
-    assert_eq!(costs, [506, 32_455, 138_069, 305_901, 5_292_072, 1056]);
+    assert_eq!(costs, [563, 32_540, 138_157, 305_987, 5_308_551, 1143]);
 }
 
 /// Under every memory limit, a script whose code is cached asks the host for the same as one that has to be compiled.
@@ -263,6 +263,27 @@ fn a_cache_hit_is_charged_like_a_miss() {
         failures += usize::from(miss.0.is_err());
     }
     assert!((3..18).contains(&failures), "{failures}");
+}
+
+#[test]
+fn texts_with_the_same_sha1_are_not_confused() {
+    let mut engine = Engine::new();
+    for number in [1, 2, 1] {
+        let body = format!("return {number}");
+        let reply = engine.run("same", body.as_bytes(), &[], &[], u64::MAX, &mut Host::new(BUDGET));
+        assert_eq!(reply, Ok(Reply::Int(number)));
+    }
+}
+
+/// Code that is too large for the cache is compiled for each run, which must pay for all of that.
+#[test]
+fn uncached_code_pays_for_compiling() {
+    let body = format!("do return end local t = {{{}}}", "1,".repeat(400_000));
+    let (mut engine, mut host) = (Engine::new(), Host::new(Budget { bytes: 64 << 20, ..BUDGET }));
+    assert_eq!(engine.check("large", body.as_bytes(), &mut host), Ok(()));
+    let compiling = engine.last_run_instructions();
+    assert_eq!(host.run(&mut engine, &body, u64::MAX), Ok(Reply::Nil));
+    assert!(engine.last_run_instructions() > compiling);
 }
 
 #[test]

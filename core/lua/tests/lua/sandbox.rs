@@ -213,6 +213,10 @@ fn depth_runs_out() {
     }
     assert!(run("local t = {} for i = 1, 1000 do t = {t} end return t").is_ok());
     assert!(run("local function f() return pcall(f) end return f()").is_ok());
+    // The deepest C stack: the parser recurses over the targets of an assignment, and then its reader starts another parser.
+    let parsers = "local function nest(depth) local calls = 0 load(function() calls = calls + 1 \
+                   if calls == 1 then return ('a,'):rep(195 - depth) elseif calls == 2 and depth < 190 then nest(depth + 1) end end) end nest(0)";
+    assert_eq!(run(parsers), Ok(Reply::Nil));
 }
 
 /// Near the limit of Lua's stack (8000 slots), a call with many arguments or results behaves normally up to some count, and fails with

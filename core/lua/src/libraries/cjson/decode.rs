@@ -59,13 +59,13 @@ fn unexpected(expected: &str, token: &Token<'_>, at: usize) -> Error {
     error(format!("Expected {expected} but found {found} at character {}", at + 1))
 }
 
-/// A table that is being filled: where the next value goes.
+/// A table that is being filled, with the key of its next value.
 enum Open<'a> {
     Array(Table<'a>, usize),
     Object(Table<'a>, Value<'a>),
 }
 
-/// What follows a value: the token of the next one, or nothing.
+/// Either the first token of the next value, or the complete document.
 enum Settled<'a> {
     Next((Token<'a>, usize)),
     Whole(Value<'a>),
@@ -79,7 +79,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    /// One value, with all that is in it.
+    /// Parses one value, including nested tables.
     fn document(&mut self) -> Result<Value<'a>> {
         let mut open: Vec<Open<'a>> = Vec::new();
         let mut next = self.token();
@@ -124,7 +124,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Puts a value where it belongs, and what it closes too.
+    /// Stores a value in the innermost table, and closes the tables that end after it.
     fn settle(&mut self, open: &mut Vec<Open<'a>>, mut value: Value<'a>) -> Result<Settled<'a>> {
         loop {
             match open.pop() {
@@ -167,7 +167,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// A key and its colon.
+    /// Parses a key and its colon.
     fn key(&mut self, (token, at): (Token<'a>, usize)) -> Result<Value<'a>> {
         let Token::String(key) = token else {
             return Err(unexpected("object key string", &token, at));
@@ -179,12 +179,12 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The byte at a place; zero behind the end, as in a C string.
+    /// The byte at an offset. It is zero after the end, as in a C string.
     fn byte(&self, at: usize) -> u8 {
         self.text.get(at).copied().unwrap_or(0)
     }
 
-    /// The next token, and where it stands.
+    /// Returns the next token and its offset.
     fn token(&mut self) -> (Token<'a>, usize) {
         self.lua.meter().charge(VALUE_INSTRUCTIONS / 2);
         while matches!(self.byte(self.at), b' ' | b'\t' | b'\n' | b'\r') {
@@ -229,7 +229,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A string, its quote at `at`. An error in it stands at its own place.
+    /// Parses the string whose opening quote is at `at`. An error token has the offset of the error.
     fn string(&mut self, at: usize) -> (Token<'a>, usize) {
         let mut text = Output::new(self.lua.meter());
         self.at += 1;
@@ -243,6 +243,7 @@ impl<'a> Parser<'a> {
                 0 => return (Token::Error("unexpected end of string"), self.at),
                 _ => text.extend(plain),
             }
+            self.lua.meter().charge(VALUE_INSTRUCTIONS);
             let escaped = match self.byte(self.at + 1) {
                 b'u' => match unicode(self.text.get(self.at..).unwrap_or_default()) {
                     Some((character, length)) => {
@@ -279,7 +280,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Numbers that JSON does not have, though C reads them.
+/// Whether `strtod` accepts the number although JSON does not.
 fn is_invalid_number(text: &[u8]) -> bool {
     if text.first() == Some(&b'+') {
         return true;
