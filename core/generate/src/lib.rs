@@ -10,6 +10,7 @@ mod grammar;
 mod keys;
 mod lua;
 mod payload;
+mod program;
 mod step;
 mod streams;
 mod words;
@@ -17,7 +18,7 @@ mod words;
 pub use dice::Dice;
 pub use extreme::{extreme_call, large_data};
 pub use grammar::options;
-pub use lua::library_script;
+pub use program::lua_program;
 pub use step::{Call, Step, call, is_by_chance, is_dealt, is_ever_dealt, is_judged, step};
 
 /// A command, as its words.

@@ -48,7 +48,7 @@ pub(crate) fn script(dice: &mut Dice<'_>) -> Vec<u8> {
 }
 
 /// A script over one function of a library.
-pub fn library_script(dice: &mut Dice<'_>) -> Vec<u8> {
+fn library_script(dice: &mut Dice<'_>) -> Vec<u8> {
     format!("{SHOWN}return {{pcall(function() return {} end)}}", expression(dice)).into_bytes()
 }
 

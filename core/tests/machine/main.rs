@@ -14,6 +14,7 @@ mod judge;
 mod laws;
 mod memory;
 mod no_ops;
+mod programs;
 mod pubsub;
 mod random;
 mod replies;

@@ -6,11 +6,8 @@ use std::cell::RefCell;
 
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 use steadfast_core::commands::{FAMILIES, resolve};
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
-use steadfast_core::script::{Called, ScriptEngine, ScriptHost, sha1_hex};
 use steadfast_generate::{
-    Call, Dice, Step, Words, call, is_by_chance, is_dealt, is_ever_dealt, is_judged, library_script,
+    Call, Dice, Step, Words, call, is_by_chance, is_dealt, is_ever_dealt, is_judged,
 };
 use steadfast_lua::Engine;
 
@@ -240,7 +237,7 @@ fn long_million_random_commands_match_redis() {
 }
 
 /// The next of some numbers that have nothing in common (SplitMix64).
-fn spread(number: &mut u64) -> u64 {
+pub fn spread(number: &mut u64) -> u64 {
     *number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut mixed = *number;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -268,38 +265,4 @@ fn exceptions_are_few_and_true() {
     for (name, ..) in EXCEPTIONS {
         assert!(*name == "*" || steadfast_core::commands::lookup(name.as_bytes()).is_some());
     }
-}
-
-/// No script here calls anybody.
-struct Nobody;
-
-impl ScriptHost for Nobody {
-    fn call(&mut self, _: &[&[u8]]) -> Result<Called, ReplyError> {
-        Ok(Called { reply: Reply::Nil, instructions: 0 })
-    }
-
-    fn seed(&self) -> u64 {
-        1
-    }
-}
-
-/// What a script comes to, and what it costs, does not depend on what its interpreter did before: replicas stop at the same instruction.
-#[test]
-fn interpreters_agree_on_what_a_script_costs() {
-    let budget = 10_000_000;
-    let run = |engine: &mut Engine, body: &[u8]| {
-        let sha = String::from_utf8(sha1_hex(body).to_vec()).expect("hex");
-        let outcome = engine.run(&sha, body, &[], &[], budget, &mut Nobody);
-        (format!("{outcome:?}"), engine.last_run_instructions())
-    };
-    let mut number = 0;
-    let mut source = || spread(&mut number);
-    let (mut dice, mut used, mut good) = (Dice::new(&mut source), Engine::new(), 0);
-    for _ in 0..3000 {
-        let body = library_script(&mut dice);
-        let (outcome, instructions) = run(&mut Engine::new(), &body);
-        good += usize::from(outcome.contains("[Int(1)"));
-        assert_eq!(run(&mut used, &body), (outcome, instructions), "{}", body.escape_ascii());
-    }
-    assert!(good > 1000, "only {good} scripts did something");
 }

@@ -1,0 +1,101 @@
+//! Random Lua programs that use the whole language and all libraries. `program/grammar.txt` describes their statements.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use crate::Dice;
+
+const PRELUDE: &str = include_str!("program/prelude.lua");
+/// At this depth, a recursive rule always takes its base case.
+const DEPTH_MAX: usize = 4;
+const STEPS_MIN: usize = 8;
+const STEPS_MAX: usize = 24;
+
+static GRAMMAR: LazyLock<Grammar> =
+    LazyLock::new(|| Grammar::parse(include_str!("program/grammar.txt")));
+
+/// Returns a script that expects two keys and two arguments. It runs a series of steps, each in a `pcall`, and records values and errors.
+///
+/// The reply is an array: the number of steps that succeeded, the number that failed, the array of records, and one more random value.
+/// The script also stores a hash of the records in the key `trace`.
+///
+/// With [`Dice::new`] the script ends, and Redis 7.4 defines its reply. With [`Dice::of_all`] the reply may depend on the order of keys,
+/// on garbage collection and on the names of objects, and a few scripts run until a budget stops them.
+pub fn lua_program(dice: &mut Dice<'_>) -> String {
+    let step = "try(function() $block end)\n";
+    let mut template = step.repeat(STEPS_MIN + dice.below(STEPS_MAX - STEPS_MIN + 1));
+    if !dice.is_judged {
+        template += "pcall(walk, mixed) pcall(walk, weak) pcall(walk, map)\n";
+    }
+    template += "out(n1, n2, n3, s1, s2, s3, numbers, strings, map, mixed)\n\
+        redis.call('SET', 'trace', redis.sha1hex(table.concat(trace)))\n\
+        return {passed, failed, trace, $result}";
+    let mut program = PRELUDE.to_owned();
+    GRAMMAR.expand(&template, 0, dice, &mut program);
+    program
+}
+
+#[derive(Default)]
+struct Rule {
+    /// The alternative that ends the recursion, if the rule is recursive.
+    base: Option<&'static str>,
+    /// The alternatives whose result Redis defines.
+    defined: Vec<&'static str>,
+    all: Vec<&'static str>,
+}
+
+impl Rule {
+    fn add(&mut self, alternative: &'static str) {
+        if let Some(base) = alternative.strip_prefix("= ") {
+            self.base = Some(base);
+        } else if let Some(undefined) = alternative.strip_prefix("? ") {
+            self.all.push(undefined);
+        } else {
+            self.defined.push(alternative);
+            self.all.push(alternative);
+        }
+    }
+
+    fn choose(&self, depth: usize, dice: &mut Dice<'_>) -> &'static str {
+        match self.base {
+            Some(base) if dice.below(DEPTH_MAX) < depth => base,
+            _ => dice.of(if dice.is_judged { &self.defined } else { &self.all }),
+        }
+    }
+}
+
+struct Grammar(BTreeMap<&'static str, Rule>);
+
+impl Grammar {
+    fn parse(text: &'static str) -> Self {
+        let (mut rules, mut name) = (BTreeMap::<_, Rule>::new(), "");
+        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            match line.strip_prefix("  ") {
+                Some(alternatives) => {
+                    let rule = rules.entry(name).or_default();
+                    alternatives.split(" | ").for_each(|alternative| rule.add(alternative));
+                }
+                None => name = line.strip_suffix(':').expect("a rule starts with its name"),
+            }
+        }
+        Self(rules)
+    }
+
+    /// Appends `template` to `program`, with a random expansion in place of each `$name`.
+    fn expand(&self, template: &str, depth: usize, dice: &mut Dice<'_>, program: &mut String) {
+        let mut pieces = template.split('$');
+        program.extend(pieces.next());
+        for piece in pieces {
+            let rest = piece.trim_start_matches(|letter: char| letter.is_ascii_lowercase());
+            let name = &piece[..piece.len() - rest.len()];
+            if name.is_empty() {
+                program.push('$'); // the anchor of a Lua pattern
+            } else {
+                let rule = self.0.get(name).unwrap_or_else(|| panic!("no rule is named {name}"));
+                let deeper = depth + usize::from(rule.base.is_some());
+                self.expand(rule.choose(depth, dice), deeper, dice, program);
+            }
+            program.push_str(rest);
+        }
+    }
+}
