@@ -23,6 +23,17 @@ WRITERS, WRITES_PER_BATCH, KILLS = 4, 100, 3
 # About 70 MB. Members keep 16 MB of log for an unreachable peer, plus the entries since the second most recent snapshot.
 WRITES_TO_FORCE_A_SNAPSHOT_TRANSFER = 80_000
 OVERSIZED_SECONDS, SECONDS_BETWEEN_KILLS = 15 * 60, 30
+# Scripts whose memory grows with ARGV[1].
+ROWS = "local rows = {} for number = 1, tonumber(ARGV[1]) do rows[number] = {number} end return rows"
+LONG_STRING = "return string.len(string.rep('s', ARGV[1]))"
+HUNGRY_SCRIPTS = [
+    LONG_STRING,
+    "local text = 's' while #text < tonumber(ARGV[1]) do pcall(function() text = text .. text end) end return #text",
+    "local text, copies = string.rep('s', 100000), {} for i = 1, ARGV[1] / #text do copies[i] = text end return copies",
+    "local t = {string.rep('s', 1000)} for _ = 1, math.log(ARGV[1] / 1000) / math.log(2) do t = {t, t} end return #cjson.encode(t)",
+    "local t = {} for i = 1, ARGV[1] / 1000 do t[coroutine.create(function() end)] = i end redis.call('SET', 'first', t[next(t)])",
+    "return type(loadstring('local a ' .. string.rep('a = function() end ', ARGV[1] / 200)))",
+]
 
 
 class LimitedNode(Node):
@@ -213,6 +224,27 @@ def test_full_node_survives_a_script_that_writes_too_much(full_node):
     assert connect(full_node).exists("k1") == 0
 
 
+def test_empty_node_returns_many_rows_from_a_script(start_limited_nodes):
+    [node] = start_limited_nodes(1)
+    assert connect(node).eval(ROWS, 0, 400_000) == [[number] for number in range(1, 400_001)]
+    restart(node)
+    assert connect(node).set("key", "value") and node.cgroup.oom_kills() == 0
+
+
+@pytest.mark.parametrize(
+    ("command", "script", "size"),
+    [("EVAL", ROWS, 400_000), ("EVAL", LONG_STRING, 60_000_000), ("EVAL_RO", LONG_STRING, 60_000_000)],
+    ids=["rows", "long_string", "long_string_read_only"],
+)
+def test_full_node_survives_a_script_that_needs_much_memory(full_node, command, script, size):
+    # The node may evict keys or refuse the script. `restart` checks that it still runs.
+    with contextlib.suppress(redis.exceptions.OutOfMemoryError):
+        reply = connect(full_node).execute_command(command, script, 0, size)
+        assert (len(reply) if script == ROWS else reply) == size
+    restart(full_node)
+    assert connect(full_node).set("key", "value")
+
+
 def test_full_node_survives_slow_subscribers(full_node):
     client = connect(full_node)
     subscribers = [connect(full_node).pubsub() for _ in range(4)]
@@ -271,6 +303,8 @@ def oversized_commands(rng):
             lambda: [["RPUSH", "list", *members], ["SORT", "list", *["GET", "#"] * rng.randrange(200), "STORE", "list"], ["DEL", "list"]],
             lambda: [["EVAL", "for i = 1, 100 do redis.call('SETRANGE', KEYS[1] .. i, ARGV[1], 'x') end", 1, key, size // 30]],
             lambda: [["EVAL", "for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call('DEL', key) end", 0, f"{rng.randrange(10)}*"]],
+            lambda: [["EVAL", ROWS, 0, size // 200]],
+            lambda: [[rng.choice(["EVAL", "EVAL_RO"]), rng.choice(HUNGRY_SCRIPTS), 0, size] for _ in range(3)],
             lambda: [["PUBLISH", "news", b"m" * min(size, 30 << 20)], ["KEYS", "*"]],
             lambda: [["DEL", key, other]],
         ]

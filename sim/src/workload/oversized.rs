@@ -12,6 +12,16 @@ const BETWEEN_LIMITS_BYTES: u64 = 58 << 20;
 const BEYOND_LIMITS_BYTES: u64 = 80 << 20;
 const FITTING_BYTES_MAX: u64 = 2000;
 
+// The scripts have no spaces, because spaces separate the arguments of a command.
+/// Writes `ARGV[1]` bytes, and tries to catch the error.
+const CAUGHT_WRITE: &str = "return(pcall(redis.call,'SETRANGE','large',ARGV[1],'x'))";
+/// Builds a string of `ARGV[1]` bytes. The last step is the largest, so a refusal costs little time.
+const LONG_STRING: &str =
+    "local\ts=('x'):rep(ARGV[1]/100);s=s..s..s..s..s;s=s..s..s..s;return#(s..s..s..s..s)";
+/// Stores the order of a table whose keys are objects, which must be the same on every replica.
+const KEY_ORDER: &str =
+    "redis.call('SET','text',(select(2,next{[{}]=1,[{}]=2,[{}]=3,[{}]=4,a=5})))";
+
 impl Work {
     pub(super) async fn send_oversized(&mut self) {
         let depth = self.depth();
@@ -26,9 +36,11 @@ impl Work {
             1 => BEYOND_LIMITS_BYTES,
             _ => self.draws.below(FITTING_BYTES_MAX),
         };
-        let large = match self.draws.below(3) {
+        let large = match self.draws.below(5) {
             0 => format!("SETRANGE large {length} x"),
             1 => format!("SETBIT large {} 1", 8 * length),
+            2 => format!("EVAL {CAUGHT_WRITE} 0 {length}"),
+            3 => format!("EVAL {LONG_STRING} 0 {length}"),
             _ => format!("BITFIELD large SET u8 #{length} 1"),
         };
         let mut lines: Vec<String> =
@@ -41,7 +53,7 @@ impl Work {
     /// A change that a rollback must undo, or a read that shows whether it did.
     fn small_change(&mut self) -> String {
         let number = self.draws.below(8);
-        match self.draws.below(8) {
+        match self.draws.below(9) {
             0 => "INCR total".to_owned(),
             1 => format!("SADD members {number}"),
             2 => format!("SREM members {number}"),
@@ -49,6 +61,7 @@ impl Work {
             4 => "RENAME text renamed".to_owned(),
             5 => "DEL large renamed".to_owned(),
             6 => "SMEMBERS members".to_owned(),
+            7 => format!("EVAL {KEY_ORDER} 0"),
             _ => "MGET total text renamed".to_owned(),
         }
     }
