@@ -19,6 +19,7 @@ mod pubsub;
 mod random;
 mod replies;
 mod script_reads;
+mod small_memory;
 mod stream;
 mod table;
 mod touched;

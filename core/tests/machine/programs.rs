@@ -3,18 +3,17 @@
 //!
 //! A failure prints the program and its seed. Every program starts from an empty state.
 
-use std::cell::Cell;
 use std::env;
 use std::io::{self, BufRead, BufReader, Write};
 use std::ops::Range;
 use std::process::{Command, Stdio};
 
 use steadfast_generate::{Dice, lua_program};
-use steadfast_lua::Engine;
 
 use crate::random::spread;
 use crate::redis::Redis;
 use crate::script::Answer;
+use crate::small_memory::{SmallMemoryEngine, with_script_memory};
 use crate::twins::Twins;
 use crate::world::{Net, Words, World, words};
 
@@ -24,13 +23,8 @@ const SECOND_PROCESS: &str = "STEADFAST_TEST_SECOND_PROCESS";
 const AMPLE_INSTRUCTIONS: u64 = 3_000_000;
 const KEYS_AND_ARGUMENTS: &str = "2 first second argument 12";
 
-thread_local! {
-    /// The memory that a script may use, if it is less than the budget of its request.
-    static MEMORY_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
-}
-
 fn new_engine() -> Net {
-    Net::around(|| Box::new(Engine::new()))
+    Net::around(|| Box::new(SmallMemoryEngine::default()))
 }
 
 /// A random program, and how it is called.
@@ -74,9 +68,7 @@ impl Program {
             format!("CONFIG SET room-bytes 8000000 script-instructions-max {instructions}");
         assert_eq!(world.say(&budgets), "Ok");
         let before = world.machine.work_instructions();
-        MEMORY_BYTES.set(memory_bytes);
-        let reply = world.run(0, &[command]).words().concat();
-        MEMORY_BYTES.set(None);
+        let reply = with_script_memory(memory_bytes, || world.run(0, &[command])).words().concat();
         let cost = world.machine.work_instructions() - before;
         let outcome = Outcome { cost, digest: world.machine.digest(), reply };
         assert_eq!(world.machine.statistics().contained_panics, 0, "{self}");
@@ -138,7 +130,7 @@ fn run_seed(seed: u64, net: &mut Net) -> (Program, Vec<Outcome>) {
     let limited = match dice.below(4) {
         0 => program.run(net, 1 + dice.below(ample.cost as usize) as u64, None),
         1 => {
-            let scale = 8192 << dice.below(6);
+            let scale = 65_536 << dice.below(4);
             let limited = program.run(net, AMPLE_INSTRUCTIONS, Some(dice.below(scale)));
             if !is_defined {
                 // With less memory the collector runs at other times, which such a program can see.

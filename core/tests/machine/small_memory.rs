@@ -1,0 +1,85 @@
+//! A Lua engine whose scripts get only a little memory. The budget of a request is at least several MiB, which a quick script never uses.
+
+use std::cell::Cell;
+
+use steadfast_core::error::ReplyError;
+use steadfast_core::functions::Function;
+use steadfast_core::reply::Reply;
+use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost};
+use steadfast_lua::Engine;
+
+thread_local! {
+    static LIMIT_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
+}
+
+/// Runs `work`. Meanwhile, each script of a [`SmallMemoryEngine`] on this thread gets at most `limit_bytes`.
+pub fn with_script_memory<T>(limit_bytes: Option<usize>, work: impl FnOnce() -> T) -> T {
+    LIMIT_BYTES.set(limit_bytes);
+    let result = work();
+    LIMIT_BYTES.set(None);
+    result
+}
+
+/// Reserves all memory above the limit while `work` runs.
+fn limited<T>(host: &mut dyn ScriptHost, work: impl FnOnce(&mut dyn ScriptHost) -> T) -> T {
+    let excess = LIMIT_BYTES.get().map_or(0, |limit| host.available_bytes().saturating_sub(limit));
+    host.reserve(excess).expect("it is available");
+    let result = work(host);
+    host.release(excess);
+    result
+}
+
+/// The real engine, with the limit of [`with_script_memory`].
+#[derive(Default)]
+pub struct SmallMemoryEngine(Engine);
+
+impl ScriptEngine for SmallMemoryEngine {
+    fn check(
+        &mut self,
+        sha: &str,
+        body: &[u8],
+        host: &mut dyn ScriptHost,
+    ) -> Result<(), ReplyError> {
+        limited(host, |host| self.0.check(sha, body, host))
+    }
+
+    fn run(
+        &mut self,
+        sha: &str,
+        body: &[u8],
+        keys: &[&[u8]],
+        argv: &[&[u8]],
+        instructions_max: u64,
+        host: &mut dyn ScriptHost,
+    ) -> Result<Reply<'static>, ScriptFailure> {
+        limited(host, |host| self.0.run(sha, body, keys, argv, instructions_max, host))
+    }
+
+    fn load(
+        &mut self,
+        code: &[u8],
+        instructions_max: u64,
+        host: &mut dyn ScriptHost,
+    ) -> Result<Vec<Function>, ReplyError> {
+        limited(host, |host| self.0.load(code, instructions_max, host))
+    }
+
+    fn call(
+        &mut self,
+        callee: Callee<'_>,
+        keys: &[&[u8]],
+        argv: &[&[u8]],
+        instructions_max: u64,
+        host: &mut dyn ScriptHost,
+    ) -> Result<Reply<'static>, ScriptFailure> {
+        limited(host, |host| self.0.call(callee, keys, argv, instructions_max, host))
+    }
+
+    fn last_run_instructions(&self) -> u64 {
+        self.0.last_run_instructions()
+    }
+
+    fn forget(&mut self) {
+        self.0.forget();
+    }
+}
