@@ -36,8 +36,8 @@ class Subject:
     def _start(self):
         self._node = Node(self._processes, self._options.steadfast, ["--appendfsync", "no", *self._flags]).start().wait()
         self._client = Client(self._node.port)
-        self._client.socket.settimeout(self._options.timeout)
         assert self._client.call("EVAL", FILL, "0", str(self._entries)) == ":3"
+        self._client.socket.settimeout(self._options.timeout)
 
     def run(self, script, instructions):
         """Runs a script with this budget. Returns its reply as text, and the CPU seconds that the server used."""
@@ -122,7 +122,7 @@ def main():
     common.add_count(parser, "--timeout", 20, "seconds after which a script counts as endless")
     options = parser.parse_args()
     rows, marked = 0, []
-    with Processes(common.SERVER_CORE) as processes:
+    with Processes() as processes:
         subject = Subject(options, processes)
         empty = min(subject.measure_script("while true do end", 2 * options.instructions) for _ in range(3))
         print(f"{'empty loop':50} {empty * 1e9:8.2f} ns {1:8.1f}")
