@@ -196,7 +196,7 @@ fn unpack(arguments: Arguments<'_>) -> Result<Results<'_>> {
         return Err(bad_argument(3, "offset must be 1 or greater"));
     }
     let too_short = || bad_argument(2, "data string too short");
-    let mut position = usize::try_from(start - 1).map_err(|_| too_short())?;
+    let mut position = usize::try_from(start.saturating_sub(1)).map_err(|_| too_short())?;
     let mut format = Format::new(text, arguments.lua.meter());
     let mut results = Results::new();
     while let Some(Item { option, mut size, padding }) = format.next(position)? {
