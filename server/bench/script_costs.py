@@ -3,7 +3,9 @@
 
 Each operation of lua_operations.py runs in an endless loop until a known `script-instructions-max` stops it. The time and the charge of
 the loop's setup are subtracted. A ratio above 20 is marked with `!`: a script can use that operation to block the node for too long. A
-ratio far below 1 means that honest scripts are stopped too early. Exits with status 1 if a row is marked."""
+ratio far below 1 means that honest scripts are stopped too early. Exits with status 1 if a row is marked.
+
+A command is charged after it has run, so a budget below the cost of one large command overstates its ratio."""
 
 import itertools
 import sys
@@ -14,6 +16,7 @@ from lua_operations import FILL, LOOPS, PRELUDE, SCRIPTS
 
 RATIO_MAX = 20
 ENTRIES = 100_000
+FILL_TIMEOUT_SECONDS = 300
 AMPLE_INSTRUCTIONS = 10_000_000_000
 # The rate of `os.clock`; see core/src/script.rs.
 INSTRUCTIONS_PER_SECOND = 200_000_000
@@ -36,6 +39,7 @@ class Subject:
     def _start(self):
         self._node = Node(self._processes, self._options.steadfast, ["--appendfsync", "no", *self._flags]).start().wait()
         self._client = Client(self._node.port)
+        self._client.socket.settimeout(FILL_TIMEOUT_SECONDS)
         assert self._client.call("EVAL", FILL, "0", str(self._entries)) == ":3"
         self._client.socket.settimeout(self._options.timeout)
 
@@ -61,13 +65,13 @@ class Subject:
             raise Failure(reply)
         return float(reply) * INSTRUCTIONS_PER_SECOND, seconds
 
-    def measure_loop(self, code, instructions):
-        """Returns the CPU seconds per charged instruction of an endless loop."""
+    def measure_loop(self, code, instructions, endings=(OUT_OF_INSTRUCTIONS,)):
+        """Returns the CPU seconds per instruction of an endless loop's budget. The reply must contain one of `endings`."""
         setup, _, body = code.rpartition("@")
         setup_instructions, setup_seconds = self.instructions_of(PRELUDE + setup)
         instructions = max(instructions, setup_instructions / 2)  # keeps the noise of a long setup small
         reply, seconds = self.run(f"{PRELUDE}{setup} while true do i = i + 1 {body} end", setup_instructions + instructions)
-        if OUT_OF_INSTRUCTIONS not in reply:
+        if not any(ending in reply for ending in endings):
             raise Failure(reply)
         return max(seconds - setup_seconds, 0) / instructions
 
@@ -111,8 +115,9 @@ def measurements(options, processes, subject):
     if shares := selected(MEMORY_SHARES):
         small = Subject(options, processes, "--memory-limit", "128mb", entries=1)
         tables = tables_that_fit(small)
+        endings = (OUT_OF_INSTRUCTIONS, "-OOM")  # the engine may stop the script instead of collecting all the time
         for name, share in shares:
-            yield name, lambda: small.measure_loop(hold(tables * share) + "@ n = {}", options.instructions)
+            yield name, lambda: small.measure_loop(hold(tables * share) + "@ n = {}", options.instructions, endings)
 
 
 def main():
