@@ -7,8 +7,7 @@ use super::Protocol;
 
 /// The most bytes that surround a string or precede an aggregate: type, length, format and line ends.
 const FRAME_BYTES_MAX: usize = 20;
-/// The most bytes of an encoded integer and an encoded double.
-const INT_BYTES_MAX: usize = 23;
+/// The most bytes of an encoded double.
 const DOUBLE_BYTES_MAX: usize = 40;
 
 /// An upper bound of the bytes that `encode` appends.
@@ -28,8 +27,12 @@ fn bytes_max(reply: &Reply<'_>) -> usize {
 
 fn other_bytes_max(reply: &Reply<'_>) -> usize {
     let content = match reply {
-        Reply::Ok | Reply::Nil | Reply::NilArray | Reply::Bool(_) | Reply::Int(_) => {
-            return INT_BYTES_MAX;
+        Reply::Ok | Reply::Nil | Reply::NilArray | Reply::Bool(_) => return 5,
+        Reply::Int(value) => {
+            return b":-1\r\n".len() + value.unsigned_abs().checked_ilog10().unwrap_or(0) as usize;
+        }
+        Reply::Array(all) if all.len() < 100 => {
+            return b"*99\r\n".len() + all.iter().map(bytes_max).sum::<usize>();
         }
         Reply::Double(_) => return DOUBLE_BYTES_MAX,
         Reply::Error(error) => error.text().len(),
