@@ -27,7 +27,7 @@ use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost};
 use crate::compiler::{Compiled, Compiler, Failed};
 use crate::context::Context;
 use crate::sandbox::Kind;
-use crate::vm::{Lua, Root, State, Thrown, Value};
+use crate::vm::{Lua, Root, State, Table, Thrown, Value};
 
 /// The cost of creating and discarding a state, in instructions.
 const STATE_INSTRUCTIONS: u64 = 100;
@@ -106,8 +106,8 @@ impl ScriptEngine for Engine {
         let compiled = self.scripts.get(sha, body, host);
         self.execute(compiled, instructions_max, host, |state| {
             set_arguments(state.lua(), keys, argv);
-            state.bind(|lua| lua.globals(), "KEYS", Root::Keys);
-            state.bind(|lua| lua.globals(), "ARGV", Root::Arguments);
+            state.bind(globals, "KEYS", Root::Keys);
+            state.bind(globals, "ARGV", Root::Arguments);
             let (lua, outcome) = state.call_script();
             reply(lua, outcome, sha, Kind::Script)
         })
@@ -161,6 +161,10 @@ impl ScriptEngine for Engine {
         self.scripts.clear();
         self.libraries.clear();
     }
+}
+
+fn globals(lua: Lua<'_>) -> Table<'_> {
+    lua.globals()
 }
 
 fn set_arguments(lua: Lua<'_>, keys: &[&[u8]], argv: &[&[u8]]) {

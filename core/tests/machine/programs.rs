@@ -197,7 +197,7 @@ impl Reach {
 
     /// Programs that fail early would agree without proving anything.
     fn assert_deep(&self) {
-        println!("{self:?}");
+        eprintln!("{self:?}");
         assert!(self.finished * 10 > self.programs * 8, "{self:?}");
         assert!(self.passed_steps > self.programs * 10, "{self:?}");
         assert!(self.failed_steps * 5 < self.passed_steps, "{self:?}");
@@ -274,7 +274,7 @@ fn compare_with_redis(seeds: Range<u64>) {
             finished += u64::from(matches!(ours, Answer::Array(_)));
             if ours != theirs {
                 let (ours, theirs) = first_difference(&ours, &theirs);
-                println!(
+                eprintln!(
                     "seed {seed}\n  Steadfast: {}\n  Redis:     {}",
                     ours.show(),
                     theirs.show()

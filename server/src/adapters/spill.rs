@@ -306,12 +306,18 @@ unsafe impl dlmalloc::Allocator for MappedFile {
     }
 }
 
+/// `rustix` finds the page size in a way that crashes under Valgrind, which counts the instructions of this allocator.
+fn page_size() -> usize {
+    // SAFETY: `sysconf` has no preconditions.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
+}
+
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 
     fn layout(bytes: usize) -> Layout {
-        Layout::from_size_align(bytes, 8).unwrap()
+        Layout::from_size_align(bytes, 8).expect("the size is small")
     }
 
     /// A block keeps its contents when it moves to the file, grows there, and moves back because the file is full.
@@ -352,10 +358,4 @@ mod tests {
             allocator.dealloc(block, layout(4 << 20));
         }
     }
-}
-
-/// `rustix` finds the page size in a way that crashes under Valgrind, which counts the instructions of this allocator.
-fn page_size() -> usize {
-    // SAFETY: `sysconf` has no preconditions.
-    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
 }

@@ -90,7 +90,7 @@ fn read_named<'a>(lua: Lua<'a>, named: Value<'a>) -> Result<Registration<'a>> {
     let (mut name, mut callback, mut description, mut flags) =
         (None, None, None, ScriptFlags::default());
     for (key, value) in named.entries() {
-        let text = |error| lua.to_str(value).ok_or(reply_error(error));
+        let text = |error| lua.to_str(value).ok_or_else(|| reply_error(error));
         let key = keyword(lua, key).ok_or(reply_error(
             "ERR named argument key given to redis.register_function is not a string",
         ))?;

@@ -97,7 +97,7 @@ impl Drop for Running<'_> {
 
 /// The running state.
 pub(crate) struct State<'a> {
-    state: RawState,
+    raw: RawState,
     context: &'a Context<'a>,
     /// The slots of frozen tables that [`Self::bind`] has changed, and their values before.
     bound: SmallVec<[(*mut RawValue, RawValue); 2]>,
@@ -121,10 +121,12 @@ pub(crate) fn freeze<E>(
     let heap = Heap::new(&context.meter);
     let state = enter(&heap, parent.map(Rc::as_ref), context, |state| {
         work(state)?;
-        assert!(state.bound.is_empty() && !state.has_called(), "only setup code can be frozen");
+        // SAFETY: The pointer refers to this thread's variable. `sf_call` sets the line.
+        let has_called = unsafe { (*ffi::sf_thread()).line != 0 };
+        assert!(state.bound.is_empty() && !has_called, "only setup code can be frozen");
         // SAFETY: No value borrows from the state. No Lua code has run, so no object has state that a later call could change.
-        unsafe { ffi::sf_freeze(state.state) };
-        Ok(state.state)
+        unsafe { ffi::sf_freeze(state.raw) };
+        Ok(state.raw)
     })?;
     Ok(Frozen { state, _heap: heap, _parent: parent.cloned() })
 }
@@ -154,7 +156,7 @@ fn enter<T>(
             Some(parent) => ffi::sf_open_child(parent.state),
             None => ffi::sf_open(),
         };
-        work(&mut State { state, context, bound: SmallVec::new() })
+        work(&mut State { raw: state, context, bound: SmallVec::new() })
     }
 }
 
@@ -163,12 +165,7 @@ impl State<'_> {
     pub(crate) fn lua(&self) -> Lua<'_> {
         // SAFETY: As in `enter`.
         let context = unsafe { &*std::ptr::from_ref(self.context).cast::<Context<'_>>() };
-        Lua { state: self.state, context }
-    }
-
-    fn has_called(&self) -> bool {
-        // SAFETY: The pointer refers to this thread's variable. `sf_call` sets the line.
-        unsafe { (*ffi::sf_thread()).line != 0 }
+        Lua { state: self.raw, context }
     }
 
     /// Compiles `text` as the script of this state. Error messages call it `name`.
@@ -179,7 +176,7 @@ impl State<'_> {
         let mut result = Value::Nil.raw();
         // SAFETY: No value borrows from the state. The result is used before the next collection.
         unsafe {
-            let (state, name) = (self.state, name.as_ptr());
+            let (state, name) = (self.raw, name.as_ptr());
             if ffi::sf_compile(state, text.as_ptr(), text.len(), name, &raw mut result) != 0 {
                 return Err(Value::from_raw(&result));
             }
