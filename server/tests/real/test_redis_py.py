@@ -33,10 +33,15 @@ def clients(nodes):
     clients[0].flushall()
     yield clients
 
-    def states():
-        return {(info["raft_applied_index"], info["raft_state_digest"]) for info in (client.info("raft") for client in clients)}
+    def agree():
+        try:
+            reports = [client.info("raft") for client in clients]
+        except redis.ResponseError as error:
+            assert str(error).startswith("BUSY"), error  # another node is still running the test's script
+            return False
+        return len({(info["raft_applied_index"], info["raft_state_digest"]) for info in reports}) == 1
 
-    wait_until("all nodes have the same applied index and state digest", lambda: len(states()) == 1)
+    wait_until("all nodes have the same applied index and state digest", agree)
     for client in clients:
         client.close()
 
