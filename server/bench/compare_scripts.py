@@ -10,6 +10,7 @@ Run this script with the Python environment that `.ci/install benchmarks` create
 
 import asyncio
 import contextlib
+import math
 import os
 import statistics
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +19,7 @@ from functools import partial
 import bullmq
 import dramatiq
 import limits
+import redis
 from dramatiq.brokers.redis import RedisBroker
 
 import common
@@ -97,6 +99,12 @@ def limits_hit(strategy, options, server):
     return in_threads(server, [partial(hit, limiter, user) for user, limiter in enumerate(limiters)], min(options.jobs, 999))
 
 
+def plain_incr(options, server):
+    """Shows what a request without a script costs when it is sent like those of limits."""
+    clients = [redis.Redis.from_url(url(server)) for _ in range(CONNECTIONS)]
+    return in_threads(server, [partial(client.incr, f"counter{user}") for user, client in enumerate(clients)], options.jobs)
+
+
 def dramatiq_message(options, server):
     """Enqueues, fetches and acknowledges messages. Each connection has its own queue, so that no consumer sleeps."""
 
@@ -156,6 +164,7 @@ WORKLOADS = {name: partial(short_script, name) for name in SCRIPTS} | {
     "BullMQ addBulk": blocking(partial(bullmq_add, PIPELINE)),
     "BullMQ process": blocking(bullmq_process),
     "Dramatiq message": dramatiq_message,
+    "INCR without a script": plain_incr,
     "limits fixed window": partial(limits_hit, limits.strategies.FixedWindowRateLimiter),
     "limits moving window": partial(limits_hit, limits.strategies.MovingWindowRateLimiter),
     "limits sliding window": partial(limits_hit, limits.strategies.SlidingWindowCounterRateLimiter),
@@ -187,7 +196,7 @@ def main():
         for name, workload in workloads.items():
             results = compare.alternate(options.rounds, pair, partial(measure, workload, options))
             ratio = statistics.median(ours["cpu"] / theirs["cpu"] for ours, theirs in results)
-            goal = LOCK_RELEASE_GOAL if name == "lock release" else GOAL
+            goal = {"lock release": LOCK_RELEASE_GOAL, "INCR without a script": math.inf}.get(name, GOAL)
             print(f"{name:22} {compare.summary(results, 'cpu')}{' !' * (ratio > goal)}", flush=True)
 
 
