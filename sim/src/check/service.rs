@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::check::Violation;
 use crate::client::reading_takes;
-use crate::history::{CUT_OFF, Operation, Outcome};
+use crate::history::{CUT_OFF, Listening, Operation, Outcome};
 use crate::model::{fields, patience_ms};
 use crate::value::Value;
 
@@ -24,11 +24,17 @@ const ENDING: [&[u8]; 4] = [b"short:", b"watched:", b"lock", fields::PREFIX];
 const READ_NOTHING: &str = "nothing was read or changed";
 
 /// Judges what was asked after the healing; only of runs in which all was healed.
-pub fn check(operations: &[Operation], healed: Duration, keeps_time: bool) -> Vec<Violation> {
+pub fn check(
+    operations: &[Operation],
+    listenings: &[Listening],
+    healed: Duration,
+    keeps_time: bool,
+) -> Vec<Violation> {
     let mut later = operations.iter().filter(|operation| {
         operation.invoked > healed + SETTLED_AFTER && (keeps_time || !waits_for_log_time(operation))
     });
-    let wrong = later.find_map(|operation| Some((operation, complaint(operation, operations)?)));
+    let wrong = later
+        .find_map(|operation| Some((operation, complaint(operation, operations, listenings)?)));
     let text = |(operation, complaint): (&Operation, String)| {
         format!("all is healed since {healed:?}, and {complaint}: {}", operation.readable())
     };
@@ -43,13 +49,15 @@ fn waits_for_log_time(operation: &Operation) -> bool {
     operation.request.is_read() && text.contains(READ_NOTHING) && keys.any(ends)
 }
 
-fn complaint(operation: &Operation, all: &[Operation]) -> Option<String> {
+fn complaint(operation: &Operation, all: &[Operation], listenings: &[Listening]) -> Option<String> {
     let took = operation.returned.map(|returned| returned.saturating_sub(operation.invoked));
     match &operation.outcome {
         Outcome::Reply(_) => {
             let slow = took.filter(|took| *took > ANSWERED_WITHIN)?;
             let bytes = meanwhile(operation, all).filter_map(|it| it.outcome.reply());
-            let reads = reading_takes(bytes.map(Value::bytes).sum());
+            let reads = reading_takes(
+                bytes.map(Value::bytes).sum::<usize>() + message_bytes(operation, listenings),
+            );
             let waits: Duration = meanwhile(operation, all).map(may_wait).sum();
             let too_slow = slow > ANSWERED_WITHIN + reads + waits;
             too_slow.then(|| format!("a request took {slow:?}"))
@@ -59,6 +67,18 @@ fn complaint(operation: &Operation, all: &[Operation]) -> Option<String> {
         // Without a return its client hung up, or the run ended.
         Outcome::Unknown(_) => took.map(|_| "a request is left open".to_owned()),
     }
+}
+
+/// The most bytes of messages that a client may have to read before the reply that ends its subscription.
+fn message_bytes(operation: &Operation, listenings: &[Listening]) -> usize {
+    let mut names = operation.request.calls().iter().filter_map(|argv| argv.first());
+    if !names.any(|name| name.ends_with(b"UNSUBSCRIBE")) {
+        return 0;
+    }
+    let own = listenings
+        .iter()
+        .filter(|it| it.client == operation.client && it.connection == operation.connection);
+    own.map(|it| it.messages.iter().map(Value::bytes).sum()).max().unwrap_or(0)
 }
 
 /// What its connection was answered until it was: itself, and those before it in its pipeline.
@@ -99,7 +119,7 @@ mod tests {
             applied_at_return: 0,
             outcome,
         };
-        !check(&[operation], at(10_000), true).is_empty()
+        !check(&[operation], &[], at(10_000), true).is_empty()
     }
 
     /// Refusals, open outcomes and long waits are found once all is settled, and not before.
@@ -119,6 +139,31 @@ mod tests {
         assert!(found(16_000, Some(22_000), large()));
     }
 
+    /// Seed 39 of `listeners`: a slow subscriber read a large message before the reply to its PUNSUBSCRIBE.
+    #[test]
+    fn a_subscriber_may_read_messages_before_its_reply() {
+        let found = |command: &[u8], message_bytes: usize| {
+            let (client, connection) =
+                ("c1".to_owned(), ConnectionId { node: 1, incarnation: 1, client: 1 });
+            let messages = vec![Value::Bulk(vec![b'x'; message_bytes])];
+            let listening =
+                Listening { client: client.clone(), connection, messages, is_whole: true };
+            let operation = Operation {
+                client,
+                connection,
+                request: Request::command([command, b"a"]),
+                invoked: at(16_000),
+                applied_at_invocation: 0,
+                returned: Some(at(20_000)),
+                applied_at_return: 0,
+                outcome: Outcome::Reply(Value::Nil),
+            };
+            !check(&[operation], &[listening], at(10_000), true).is_empty()
+        };
+        assert!(!found(b"PUNSUBSCRIBE", 200_000));
+        assert!(found(b"PUNSUBSCRIBE", 10) && found(b"GET", 200_000));
+    }
+
     /// Where clocks are wild a read of a key that ends may be refused; nothing else may, and no such read where clocks are kept.
     #[test]
     fn reads_may_wait_for_log_time() {
@@ -133,7 +178,7 @@ mod tests {
                 applied_at_return: 0,
                 outcome: Outcome::NotApplied(format!("CLUSTERDOWN; {READ_NOTHING}.")),
             };
-            !check(&[operation], at(10_000), keeps_time).is_empty()
+            !check(&[operation], &[], at(10_000), keeps_time).is_empty()
         };
         let read: [&[u8]; 2] = [b"GET", b"watched:2"];
         assert!(!refused(&read, false) && refused(&read, true));
