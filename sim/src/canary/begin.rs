@@ -10,14 +10,16 @@ const LAST_FOUND: &[(&str, u64)] = &[
     ("install-not-saved", 31),
     ("late-words-count", 51),
     ("lease-at-election", 18),
-    ("lease-from-answer", 22),
+    ("lease-from-answer", 133),
     ("number-rebound", 29),
     ("old-words-believed", 27),
     ("read-before-applied", 17),
     ("refused-counts-as-logged", 203),
     ("removed-leader-stays", 330),
+    ("serves-too-early", 24),
     ("subscribers-kept", 93),
     ("vote-after-start", 51),
+    ("vote-refusal-lost", 50),
     ("waiters-last-in-first-out", 18),
 ];
 

@@ -175,7 +175,7 @@ pub const ALL: &[Entry] = &[
         "a refused vote is read as a granted one",
         &["one-leader"],
     )
-    .found_in("split-votes", 50)
+    .found_in("split-votes", 200)
     .alone(),
     Entry::new(
         "append-refusal-lost",
@@ -398,7 +398,7 @@ pub const ALL: &[Entry] = &[
         "a lease runs from when its round was answered",
         &["stale-read", "linearizable"],
     )
-    .found_in("lease-cut-off", 100),
+    .found_in("lease-cut-off", 300),
     Entry::new(
         "lease-at-election",
         Planted::Inside(Canary::LeaseAtElection),
@@ -467,7 +467,7 @@ pub const ALL: &[Entry] = &[
         "clients are served before the own registration was applied",
         &["stale-read", "linearizable"],
     )
-    .found_in("lone-node", 20),
+    .found_in("lone-node", 100),
     Entry::new(
         "read-past-deadline",
         Planted::Inside(Canary::ReadPastDeadline),
