@@ -188,13 +188,8 @@ pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
     let shared = shared.borrow();
     violations.extend(quiet::check(plan, &leads, shared.late_departures, &operations, installs));
     if all_healed {
-        let healed = Duration::from_millis(plan.head.heal_ms);
-        violations.extend(service::check(
-            &operations,
-            &listenings,
-            healed,
-            plan.head.class.keeps_time(),
-        ));
+        let (healed, class) = (Duration::from_millis(plan.head.heal_ms), plan.head.class);
+        violations.extend(service::check(&operations, &listenings, healed, class.keeps_time()));
     }
     let mut trace = trace.lock().expect("no holder of the trace panics");
     violations.extend(silence::check(plan, trace.events(), &log));
