@@ -3,11 +3,15 @@
 
 use crate::check::Violation;
 use crate::plan::{Fault, Plan, Planned, When};
+use crate::workload::Kind;
 use crate::workload::storm::GREEDY;
 
 /// A node with all that the clients who work make it hold: keys, the entries since a snapshot, requests under way, and what waits for
 /// peers that were away (a link holds up to 64 MiB for each, most of it shared with the log).
 const NODE_BYTES: u64 = 48 << 20;
+/// The limit for oversized requests. The smaller of their two sizes fits a single node, and a cluster whose smallest node has not yet
+/// registered. The larger one never fits, and exceeds this limit.
+const OVERSIZED_NODE_BYTES: u64 = 72 << 20;
 /// So much more where values are of several hundred kilobytes.
 const BIG_VALUES_BYTES: u64 = 24 << 20;
 /// A visitor of a storm: the buffer that its command is read into, and what is kept of a connection.
@@ -22,7 +26,9 @@ const LEAVES_MS: u64 = 500;
 pub fn limit_bytes(plan: &Plan) -> u64 {
     let mix = &plan.head.mix;
     let big = if mix.parcels || mix.big_percent > 0 { BIG_VALUES_BYTES } else { 0 };
-    NODE_BYTES + big + crowd_bytes(&plan.faults)
+    let node =
+        if mix.kinds.contains(&Kind::Oversized) { OVERSIZED_NODE_BYTES } else { NODE_BYTES + big };
+    node + crowd_bytes(&plan.faults)
 }
 
 /// What the visitors of storms may cost who are there at once. A storm that does not come at a time of its own may come at any.
