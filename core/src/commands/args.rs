@@ -1,7 +1,18 @@
 //! The argument cursor: a handler reads all its arguments into typed values, says `end`, and only then acts.
 
+use alloc::vec::Vec;
+
 use crate::error::{ReplyError, Result};
 use crate::number::{Extended, parse_int};
+
+/// No name of a command, a subcommand or an option has more bytes than this.
+pub(super) const KEYWORD_BYTES_MAX: usize = 64;
+
+/// Returns an argument in upper case, for comparison with the names of options. A longer argument than any name is not copied, because
+/// the copy would not be charged to the request; the result is then empty.
+pub(super) fn keyword(word: &[u8]) -> Vec<u8> {
+    if word.len() <= KEYWORD_BYTES_MAX { word.to_ascii_uppercase() } else { Vec::new() }
+}
 
 /// The words of one command, its name first.
 #[derive(Clone, Copy, Debug)]

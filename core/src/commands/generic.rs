@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::args::Args;
+use super::args::{Args, keyword};
 use super::expiry::{ExpiryOption, deadline_or_past};
 use super::no_op::nothing_to_delete;
 use super::scan::{self, ScanOptions, Scanned};
@@ -507,7 +507,7 @@ fn expire_by(
     let (key, time) = (args.bytes()?, args.bytes()?);
     let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
     while let Some(word) = args.maybe() {
-        match word.to_ascii_uppercase().as_slice() {
+        match keyword(word).as_slice() {
             b"NX" => nx = true,
             b"XX" => xx = true,
             b"GT" => gt = true,

@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::args::KEYWORD_BYTES_MAX;
 use super::{
     Arity, CommandSpec, FAMILIES, Flags, GATEWAY_COMMANDS, Group, Handler, Keys, ReadHandler,
 };
@@ -162,15 +163,21 @@ fn is_known(argv: &[&[u8]]) -> bool {
         [] => false,
         [name, ..] if name.contains(&b'|') => false,
         [name] => lookup(name).is_some() || is_container(name),
-        [name, sub, ..] => {
-            lookup(name).is_some() || lookup(&[*name, b"|", *sub].concat()).is_some()
-        }
+        [name, sub, ..] => lookup(name).is_some() || lookup_subcommand(name, sub).is_some(),
     }
+}
+
+fn lookup_subcommand(name: &[u8], sub: &[u8]) -> Option<&'static CommandSpec> {
+    // Joining the words copies them, and a client may send words of any length.
+    if name.len().max(sub.len()) > KEYWORD_BYTES_MAX {
+        return None;
+    }
+    lookup(&[name, b"|", sub].concat())
 }
 
 fn subcommand(name: &[u8], argv: &[&[u8]]) -> Result<&'static CommandSpec> {
     let sub = argv.get(1);
-    let found = sub.and_then(|sub| lookup(&[name, b"|", sub].concat()));
+    let found = sub.and_then(|sub| lookup_subcommand(name, sub));
     found.ok_or_else(|| match sub {
         _ if !is_container(name) => unknown_command(argv),
         None => wrong_arity(&String::from_utf8_lossy(name)),

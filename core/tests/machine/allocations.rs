@@ -267,6 +267,23 @@ fn commands_allocate_what_they_were_charged() {
     check_all_commands(10, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
 }
 
+#[test]
+fn a_long_word_in_place_of_a_keyword_is_not_copied() {
+    let mut bench = Bench::new();
+    bench.reset(&words("none"));
+    let long = "x".repeat(LONG_BYTES);
+    for line in [
+        "@ a",
+        "OBJECT @",
+        "EXPIRE k 1 @",
+        "ZADD k @ 1",
+        "ZRANGE k 0 1 @",
+        "ZUNION 1 k AGGREGATE @",
+    ] {
+        bench.check(&words(&line.replace('@', &long)), false).expect(line);
+    }
+}
+
 /// Two hundred new calls of each command.
 #[test]
 #[ignore = "takes several minutes"]

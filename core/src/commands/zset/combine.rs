@@ -10,7 +10,7 @@ use core::cmp::Ordering;
 use crate::access::{Txn, View};
 use crate::budget::Budget;
 use crate::collections::{SetRef, Zset, ZsetRef};
-use crate::commands::args::Args;
+use crate::commands::args::{Args, keyword};
 use crate::commands::repetition::{
     COLLECTION_WORK_PER_BYTE, check_difference, check_repeated_keys,
 };
@@ -192,7 +192,7 @@ impl<'a> Call<'a> {
         let aggregates = operation != Operation::Difference && !counts;
         let (mut words, keys) = (words, self.sources.len());
         while let [word, rest @ ..] = words {
-            words = match (word.to_ascii_uppercase().as_slice(), rest) {
+            words = match (keyword(word).as_slice(), rest) {
                 (b"WEIGHTS", _) if aggregates && rest.len() >= keys => {
                     let (weights, rest) = rest.split_at(keys);
                     for (source, weight) in self.sources.iter_mut().zip(weights) {
@@ -202,7 +202,7 @@ impl<'a> Call<'a> {
                     rest
                 }
                 (b"AGGREGATE", [word, rest @ ..]) if aggregates => {
-                    self.aggregate = match word.to_ascii_uppercase().as_slice() {
+                    self.aggregate = match keyword(word).as_slice() {
                         b"SUM" => Aggregate::Sum,
                         b"MIN" => Aggregate::Min,
                         b"MAX" => Aggregate::Max,

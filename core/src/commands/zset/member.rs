@@ -5,7 +5,7 @@ use core::cmp::Ordering;
 
 use crate::access::{Txn, View};
 use crate::collections::{Zset, ZsetRef};
-use crate::commands::args::Args;
+use crate::commands::args::{Args, keyword};
 use crate::commands::wrong_arity;
 use crate::error::{ReplyError, Result};
 use crate::number::parse_double;
@@ -39,7 +39,7 @@ impl Conditions {
     fn parse<'a>(words: &'a [&'a [u8]]) -> (Self, &'a [&'a [u8]]) {
         let (mut conditions, mut words) = (Self::default(), words);
         while let [word, rest @ ..] = words {
-            match word.to_ascii_uppercase().as_slice() {
+            match keyword(word).as_slice() {
                 b"NX" => conditions.is_new = true,
                 b"XX" => conditions.exists = true,
                 b"GT" => conditions.is_greater = true,

@@ -4,7 +4,7 @@ use super::bound::{By, Range};
 use crate::access::{Txn, View};
 use crate::budget::REPLY_BYTES;
 use crate::collections::{Zset, ZsetRef};
-use crate::commands::args::Args;
+use crate::commands::args::{Args, keyword};
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::reply::Reply;
@@ -44,7 +44,7 @@ impl<'a> Query<'a> {
         let mut words = args.rest();
         while let [word, rest @ ..] = words {
             words = rest;
-            match (word.to_ascii_uppercase().as_slice(), rest) {
+            match (keyword(word).as_slice(), rest) {
                 (b"WITHSCORES", _) if may_have_scores => with_scores = true,
                 (b"LIMIT", [first, count, rest @ ..]) => {
                     offset = parse_int(first).ok_or(ReplyError::NOT_AN_INTEGER)?;
