@@ -115,7 +115,34 @@ const UNHEARD: &[(&str, &str)] = &[
     ("NOTBUSY ", "no script runs beside another command"),
     ("UNBLOCKED ", "nobody waits"),
     ("WRONGTYPE Key is not", "seldom does a HyperLogLog's command meet another string"),
+    ("ERR First argument must be a number", MISUSE),
+    ("ERR Function already exists in the library", MISUSE),
+    ("ERR Invalid log level", MISUSE),
+    ("ERR Invalid replication flags", MISUSE),
+    ("ERR RESP version must", MISUSE),
+    ("ERR callback argument given", MISUSE),
+    ("ERR calling redis.register_function", MISUSE),
+    ("ERR description argument given", MISUSE),
+    ("ERR first argument to redis.", MISUSE),
+    ("ERR flags argument to redis.", MISUSE),
+    ("ERR function_name argument given", MISUSE),
+    ("ERR named argument key given", MISUSE),
+    ("ERR redis.log() ", MISUSE),
+    ("ERR redis.register_function ", MISUSE),
+    ("ERR redis.set_repl() ", MISUSE),
+    ("ERR redis.setresp() ", MISUSE),
+    ("ERR second argument to redis.", MISUSE),
+    ("ERR unknown argument given to redis.", MISUSE),
+    ("ERR unknown flag given", MISUSE),
+    ("ERR wrong number of arguments to redis.", MISUSE),
+    ("ERR wrong number or type of arguments", MISUSE),
+    ("ERR the command would take too long", LIMITS),
+    ("ERR the pattern is too complex", LIMITS),
+    ("ERR the reads of the transaction have used up", LIMITS),
+    ("ERR the transaction has used up", LIMITS),
 ];
+const MISUSE: &str = "the generated scripts pass valid arguments to the `redis` library";
+const LIMITS: &str = "the generated commands stay far below the limits on work";
 const GROUPS: &str = "seldom is the group there; the scripts of XCLAIM have it";
 const SETTINGS: &str = "settings are no data";
 const USERS: &str = "everybody may do everything here";
