@@ -247,9 +247,14 @@ impl<'a> View<'a> {
         self.item(key).map(|item| item.record.value.encoding())
     }
 
-    /// For how many seconds a live key was not used, if that is noted, and is nobody else's business.
+    /// Whether the reply may depend on how this replica has seen keys used. That of a script that all replicas run must not.
+    const fn shows_accesses(&self) -> bool {
+        !self.is_applying || self.keyspace.accesses.is_read_private
+    }
+
+    /// For how many seconds a live key was not used, if that is noted and may be shown.
     pub fn idle_seconds(&self, key: &[u8]) -> Option<u64> {
-        let (place, _) = self.find(key).filter(|_| !self.is_applying)?;
+        let (place, _) = self.find(key).filter(|_| self.shows_accesses())?;
         self.keyspace.accesses.idle_seconds(self.keyspace.access_word(place))
     }
 
@@ -261,7 +266,7 @@ impl<'a> View<'a> {
         let Some((place, _)) = self.find(key) else { return Ok(None) };
         let frequency = self.keyspace.accesses.frequency_of(self.keyspace.access_word(place));
         let frequency = frequency.ok_or(ReplyError::FREQUENCY_NOT_NOTED)?;
-        Ok(Some(if self.is_applying { 0 } else { frequency }))
+        Ok(Some(if self.shows_accesses() { frequency } else { 0 }))
     }
 
     /// Keys in this database, those counted too that are past their deadline and not yet deleted (as DBSIZE does).

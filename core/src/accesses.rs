@@ -6,9 +6,10 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 
+use crate::keyspace::Place;
 use crate::rng::Rng;
 
-/// Milliseconds that a word cannot tell apart: so it goes round in two years.
+/// Milliseconds that a word cannot tell apart: so it goes round in a year.
 const TICK_MS: u64 = 16;
 const MINUTE_MS: u64 = 60_000;
 /// How often a key counts as used that is new, as in Redis: less than one that was used, more than one that nobody has used for long.
@@ -20,9 +21,8 @@ const UNTOLD_MAX: usize = 512;
 /// What is noted of a key that is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Noted {
+    /// When that was last, in ticks. The lowest bit says whether the key was used again after its creation.
     #[default]
-    Nothing,
-    /// When that was last.
     Time,
     /// How often, on Redis's scale: a number of 8 bits that grows ever more slowly and falls with the minutes without a use.
     Frequency {
@@ -51,8 +51,12 @@ pub(crate) struct Accesses {
     dice: Cell<u64>,
     /// What is read now counts for no use (CLIENT NO-TOUCH).
     pub(crate) is_blind: Cell<bool>,
+    /// Whether the running command is a read in the log, whose reply only its own client sees.
+    pub(crate) is_read_private: bool,
     /// Whether another node chooses what goes, which has to hear of what is read here.
     pub(crate) tells: bool,
+    /// The key whose frequency the running command has counted last.
+    last_counted: Cell<Option<Place>>,
     /// How dispensable the last key was that was evicted.
     last_evicted: Cell<Option<u64>>,
     /// Databases and keys of which it is to hear.
@@ -61,13 +65,9 @@ pub(crate) struct Accesses {
 
 impl Accesses {
     /// Whether what is used now is noted.
+    #[inline]
     pub(crate) fn is_on(&self) -> bool {
-        self.notes() && !self.is_blind.get()
-    }
-
-    /// Whether anything is noted of keys that are used.
-    pub(crate) fn notes(&self) -> bool {
-        self.noted != Noted::Nothing
+        !self.is_blind.get()
     }
 
     /// Answers whether words that were written until now say nothing any more.
@@ -79,13 +79,25 @@ impl Accesses {
     /// What follows happens at this time.
     pub(crate) fn tell_time(&self, now_ms: u64) {
         self.now_ms.set(now_ms);
+        self.next_command();
+    }
+
+    /// Another command begins, so keys count as used again.
+    pub(crate) const fn next_command(&self) {
+        self.last_counted.replace(None);
+    }
+
+    /// The word of a key that the running command has created at `place`.
+    pub(crate) fn created(&self, place: Place) -> u32 {
+        self.last_counted.set(Some(place));
+        self.first()
     }
 
     /// The word of a key that is new.
+    #[inline]
     pub(crate) fn first(&self) -> u32 {
         match self.noted {
-            Noted::Nothing => 0,
-            Noted::Time => (self.now_ms.get() / TICK_MS) as u32,
+            Noted::Time => ((self.now_ms.get() / TICK_MS) as u32) << 1,
             Noted::Frequency { .. } => self.minutes() << 8 | FIRST_FREQUENCY,
         }
     }
@@ -96,7 +108,7 @@ impl Accesses {
             (Noted::Time, PastUse::Idle(seconds)) => {
                 let ticks = seconds.saturating_mul(1000).div_ceil(TICK_MS);
                 // What is told apart at all, with half of that to go on being idle in.
-                Some(self.first().wrapping_sub(ticks.min(u64::from(u32::MAX / 4)) as u32))
+                Some(self.first().wrapping_sub((ticks.min(u64::from(u32::MAX / 8)) as u32) << 1))
             }
             (Noted::Frequency { .. }, PastUse::Frequency(frequency)) => {
                 Some(self.minutes() << 8 | u32::from(frequency))
@@ -105,9 +117,28 @@ impl Accesses {
         }
     }
 
-    /// The word of a key that is used once more.
-    pub(crate) fn used(&self, word: u32) -> u32 {
-        let Noted::Frequency { log_factor, .. } = self.noted else { return self.first() };
+    /// The word of the key at `place` after another use. A command that reads a key and then changes it counts once, as in Redis.
+    #[inline]
+    pub(crate) fn used(&self, place: Place, word: u32) -> u32 {
+        match self.noted {
+            Noted::Time => self.first() | 1,
+            Noted::Frequency { .. } if self.last_counted.replace(Some(place)) == Some(place) => {
+                word
+            }
+            Noted::Frequency { log_factor, .. } => self.counted(word, log_factor),
+        }
+    }
+
+    /// Whether a key was used again after its creation, and under LFU, whether that still counts.
+    pub(crate) fn was_reused(&self, word: u32) -> bool {
+        match self.noted {
+            Noted::Time => word & 1 == 1,
+            Noted::Frequency { .. } => self.frequency(word) > FIRST_FREQUENCY,
+        }
+    }
+
+    #[inline(never)]
+    fn counted(&self, word: u32, log_factor: u64) -> u32 {
         let frequency = self.frequency(word);
         let above = u64::from(frequency.saturating_sub(FIRST_FREQUENCY));
         let mut dice = Rng::seeded(self.dice.get());
@@ -122,12 +153,19 @@ impl Accesses {
     }
 
     /// A key was read, and got a new word by that. The others hear of it if it was half-way to being evicted, so twice at the most in the
-    /// time that it would take to be forgotten; or if its frequency has changed, which it does ever more seldom.
-    pub(crate) fn note_read(&self, (old, new): (u32, u32), db: usize, key: &[u8]) {
-        let Some(last) = self.last_evicted.get().filter(|_| self.tells) else { return };
+    /// time that it would take to be forgotten; or if its frequency has changed, which it does ever more seldom. They also hear of the
+    /// first read of a lock-like key, which may otherwise be evicted ahead of its turn.
+    pub(crate) fn note_read(
+        &self,
+        (old, new): (u32, u32),
+        db: usize,
+        key: &[u8],
+        is_lock_like: impl FnOnce() -> bool,
+    ) {
+        let Some(last) = self.last_evicted.get() else { return };
         let is_news = match self.noted {
             Noted::Frequency { .. } => old & 255 != new & 255,
-            _ => self.disuse(old) >= last / 2,
+            Noted::Time => self.disuse(old) >= last / 2 || !self.was_reused(old) && is_lock_like(),
         };
         let mut untold = self.untold.borrow_mut();
         if is_news && untold.len() < UNTOLD_MAX {
@@ -148,18 +186,17 @@ impl Accesses {
     /// How dispensable a key is: the one with the highest number goes first.
     pub(crate) fn disuse(&self, word: u32) -> u64 {
         match self.noted {
-            Noted::Nothing => 0,
-            Noted::Time => u64::from(self.idle_ticks(word)),
+            Noted::Time => u64::from(self.idle_half_ticks(word)),
             Noted::Frequency { .. } => {
                 u64::from(255 - self.frequency(word)) << 24 | u64::from(self.idle_minutes(word))
             }
         }
     }
 
-    /// For how many seconds a key was not used, if that is noted.
+    /// For how many seconds a key was not used, if that is noted. The tick that has begun counts, so that the time is never too low.
     pub(crate) fn idle_seconds(&self, word: u32) -> Option<u64> {
         let is_noted = self.noted == Noted::Time;
-        is_noted.then(|| u64::from(self.idle_ticks(word)) * TICK_MS / 1000)
+        is_noted.then(|| (u64::from(self.idle_half_ticks(word) >> 1) + 1) * TICK_MS / 1000)
     }
 
     /// How often a key was used, on Redis's scale, if that is noted.
@@ -167,8 +204,8 @@ impl Accesses {
         matches!(self.noted, Noted::Frequency { .. }).then(|| self.frequency(word))
     }
 
-    fn idle_ticks(&self, word: u32) -> u32 {
-        let idle = self.first().wrapping_sub(word);
+    fn idle_half_ticks(&self, word: u32) -> u32 {
+        let idle = (self.first() | 1).wrapping_sub(word);
         if idle > u32::MAX / 2 { 0 } else { idle } // a word may be a little ahead of the log
     }
 
@@ -193,6 +230,8 @@ impl Accesses {
 mod tests {
     use super::*;
 
+    const PLACE: Place = Place { db: 0, slot: 0, position: 0 };
+
     fn noting(noted: Noted) -> Accesses {
         let mut accesses = Accesses::default();
         accesses.note(noted);
@@ -206,8 +245,9 @@ mod tests {
         let accesses = noting(Noted::Time);
         let early = accesses.first();
         accesses.tell_time(1_000_005_000);
-        let late = accesses.used(early);
-        assert_eq!(accesses.idle_seconds(early), Some(4), "five, less what it can't tell apart");
+        let late = accesses.used(PLACE, early);
+        assert_eq!(accesses.idle_seconds(early), Some(5));
+        assert!(accesses.was_reused(late) && !accesses.was_reused(early));
         assert!(accesses.disuse(early) > accesses.disuse(late));
         accesses.tell_time(1_000_004_000);
         assert_eq!((accesses.disuse(late), accesses.frequency_of(late)), (0, None));
@@ -219,7 +259,12 @@ mod tests {
         let accesses = noting(Noted::Frequency { log_factor: 10, decay_minutes: 1 });
         let mut word = accesses.first();
         assert_eq!(accesses.frequency_of(word), Some(5));
-        let uses = |word: &mut u32, count| (0..count).for_each(|_| *word = accesses.used(*word));
+        let uses = |word: &mut u32, count| {
+            for _ in 0..count {
+                accesses.next_command();
+                *word = accesses.used(PLACE, *word);
+            }
+        };
         uses(&mut word, 100);
         let some = accesses.frequency_of(word).expect("it is noted");
         uses(&mut word, 100_000);

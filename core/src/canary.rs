@@ -55,6 +55,10 @@ pub enum Canary {
     SettingOfOneNode,
     /// Locks are evicted like all else.
     LocksEvicted,
+    /// Keys that match `evict-protect-keys` are evicted like all others.
+    ProtectedKeysEvicted,
+    /// Lists, sorted sets and streams are protected even if they have a TTL.
+    ExpiringListsKept,
     /// Fencing tokens have six bits.
     TokensBeginAnew,
     /// What a group of a stream is given is not pending.

@@ -4,6 +4,7 @@
 
 use alloc::vec::Vec;
 
+use crate::eviction::TtlClass;
 use crate::record::{Content, ItemRef};
 use crate::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
@@ -28,8 +29,10 @@ pub(crate) fn facts_term(scratch: &mut Vec<u8>, item: ItemRef<'_>) -> u128 {
             (content.tree_size().0, &of_tree[..])
         }
     };
-    let numbers =
-        [item.key.len() as u64, length as u64, record.expires_at, record.changed, record.granted];
+    // No key is so long that its length reaches the highest byte.
+    let key_and_class =
+        item.key.len() as u64 | u64::from(record.lock_ttl.map_or(0, TtlClass::byte)) << 56;
+    let numbers = [key_and_class, length as u64, record.expires_at, record.changed, record.granted];
     let size = 1 + size_of_val(&numbers) + item.key.len() + tail.len();
     if scratch.len() < size {
         scratch.resize(size, 0);

@@ -1,6 +1,10 @@
 //! Eviction: which keys go when memory is full. The node that leads chooses them, by what it knows of their use (`accesses.rs`), and says
-//! so in the log; every replica takes out the same ones, unless a key was written meanwhile, or may not go any more. What takes part in
-//! locking and queueing does not go at all (`evict-protect`): a cache may forget, a lock must not.
+//! so in the log; every replica takes out the same ones, unless a key was written meanwhile, or may not go any more. Queues without a
+//! TTL, a limited amount of lock-like keys (`locks.rs`) and the keys of `evict-protect-keys` are protected.
+
+mod locks;
+mod patterns;
+mod victims;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -18,20 +22,20 @@ use crate::keyspace::{Database, Keyspace, Place};
 use crate::machine::{Sink, StateMachine};
 use crate::mark::{self, Mark};
 use crate::number::parse_int;
-use crate::record::{ItemRef, KEY_OVERHEAD_BYTES, NEVER};
+use crate::record::{KEY_OVERHEAD_BYTES, NEVER};
 use crate::reply::Reply;
 use crate::rng::Rng;
 use crate::stamp::UnixMillis;
+pub(crate) use locks::{LockLike, LockUsage, TtlClass};
+pub(crate) use patterns::KeyPatterns;
+use victims::Search;
 
-/// Keys that are compared for each victim; Redis compares five.
-const COMPARED: u64 = 24;
-/// Times that others are compared when none of them may go.
-const ATTEMPTS_MAX: usize = 16;
-/// Keys that are looked at one by one when even that has found none.
-const WALK_MAX: u64 = 16_384;
 /// Under a policy that evicts, commands are let in while it makes room: so much above the limit, as a part of it, and within these bytes.
 const SLACK_PART: u64 = 16;
 const SLACK_BYTES: RangeInclusive<u64> = 8 << 20..=64 << 20;
+
+/// Exhaustion is forgotten once data are below their limit by this fraction of it.
+const RECOVERY_DIVISOR: u64 = 64;
 
 /// Keys that are compared for each key that is evicted for a large request.
 const COMPARED_FOR_REQUEST: usize = 5;
@@ -116,20 +120,16 @@ impl Policy {
     pub(crate) fn evicts(self) -> bool {
         self.candidates != Candidates::Nobody
     }
+}
 
-    /// Whether a key may go. Locks may not, under no policy that could tell them apart; nor may queues and rankings, unless the policy
-    /// names keys that somebody has given a deadline.
-    fn lets_go(self, item: ItemRef<'_>, protects: bool) -> bool {
-        let record = item.record;
-        let kind = record.value.type_name();
-        let is_queue = || matches!(kind, TypeName::List | TypeName::Zset | TypeName::Stream);
-        match self.candidates {
-            Candidates::Nobody => false,
-            _ if protects && record.is_lock && !is_planted(Canary::LocksEvicted) => false,
-            Candidates::All => !(protects && is_queue()),
-            Candidates::Volatile => record.expires_at != NEVER,
-        }
-    }
+/// Whether a key may be evicted.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Protection {
+    Evictable,
+    /// Evicted only if a write would otherwise be refused.
+    LastResort,
+    /// Never evicted.
+    Protected,
 }
 
 /// A key that is to go.
@@ -183,16 +183,32 @@ impl Keyspace {
     /// Bytes that all data may take; none if there is no limit.
     pub(crate) fn memory_limit(&self) -> Option<u64> {
         let own = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
-        let room = self.room.least.map(|room| room.saturating_sub(self.metadata_bytes()));
-        own.into_iter().chain(room).min()
+        own.into_iter().chain(self.room_for_keys()).min()
     }
 
-    /// Whether commands that may need more memory are refused.
+    fn room_for_keys(&self) -> Option<u64> {
+        self.room.least.map(|room| room.saturating_sub(self.metadata_bytes()))
+    }
+
+    /// Whether commands that may need more memory are refused. Under an evicting policy that is so only if nothing is left to evict, or
+    /// if eviction has fallen so far behind that a node would run out of memory.
     pub(crate) fn is_full(&self) -> bool {
         let Some(limit) = self.memory_limit() else { return false };
         // A limit that no key fits under is reached without any: `maxmemory 1` is how applications try what they do then.
         let used = self.used_bytes().max(KEY_OVERHEAD_BYTES);
-        used > limit + self.slack(limit) || used > limit && used >= self.room.exhausted_at
+        used > limit
+            && (!self.settings().policy().evicts()
+                || used >= self.room.exhausted_at
+                || self.room_for_keys().is_some_and(|room| used > room + self.slack(room)))
+    }
+
+    /// Forgets that nothing could be evicted once there is free memory again, because the keys that fill it next may be evictable.
+    #[inline]
+    pub(crate) fn forget_exhaustion(&mut self) {
+        let is_free = |limit: u64| self.used_bytes() <= limit - limit / RECOVERY_DIVISOR;
+        if self.room.exhausted_at != u64::MAX && self.memory_limit().is_none_or(is_free) {
+            self.room.exhausted_at = u64::MAX;
+        }
     }
 
     /// Whether it is not `maxmemory` that bounds data, but the memory of the node that has least.
@@ -220,14 +236,41 @@ impl Keyspace {
         if self.settings().policy().evicts() { slack } else { 0 }
     }
 
-    fn may_go(&self, place: Place) -> bool {
-        self.settings().policy().lets_go(self.item(place), self.settings().protects())
+    /// Follows from replicated state alone, so that every replica can check the leader's choice.
+    fn protection(&self, place: Place) -> Protection {
+        let (item, settings) = (self.item(place), self.settings());
+        let has_ttl = item.record.expires_at != NEVER;
+        let is_candidate = match settings.policy().candidates {
+            Candidates::Nobody => false,
+            Candidates::All => true,
+            Candidates::Volatile => has_ttl,
+        };
+        let is_named = || settings.protected_keys().matches(item.key);
+        if !is_candidate || is_named() && !is_planted(Canary::ProtectedKeysEvicted) {
+            return Protection::Protected;
+        }
+        if !settings.protects() {
+            return Protection::Evictable;
+        }
+        if let Some(lock) = LockLike::of(&item)
+            && self.locks.protects(lock, self.lock_share())
+            && !is_planted(Canary::LocksEvicted)
+        {
+            return if lock.is_token() { Protection::Protected } else { Protection::LastResort };
+        }
+        let kind = item.record.value.type_name();
+        let may_be_queue = matches!(kind, TypeName::List | TypeName::Zset | TypeName::Stream);
+        if may_be_queue && (!has_ttl || is_planted(Canary::ExpiringListsKept)) {
+            Protection::Protected
+        } else if may_be_queue && self.waiters.await_key(place.db, item.key) {
+            Protection::LastResort // it is in use, although its blocked readers do not touch it
+        } else {
+            Protection::Evictable
+        }
     }
 
-    fn victim(&self, place: Place) -> Victim {
-        let item = self.item(place);
-        let (key, revision) = (item.key.to_vec(), item.record.changed);
-        Victim { db: place.db as u8, key, revision, bytes: item.used_bytes() }
+    fn lock_share(&self) -> u64 {
+        self.memory_limit().map_or(u64::MAX, locks::share_of)
     }
 
     /// The `rank`-th key of all databases.
@@ -243,89 +286,45 @@ impl Keyspace {
         None
     }
 
-    /// Of some keys that stand beside each other, the one to go first; none if none of them may go.
-    fn best_of_some(
-        &self,
-        first: u64,
-        keys: u64,
-        taken: &BTreeSet<(usize, u16, usize)>,
-    ) -> Option<Place> {
-        let ranks = (0..COMPARED.min(keys)).map(|step| (first + step) % keys);
-        let is_free = |place: &Place| !taken.contains(&(place.db, place.slot, place.position));
-        let places = ranks.filter_map(|rank| self.place(rank)).filter(is_free);
-        let mut places: Vec<(u64, Place)> =
-            places.map(|place| (self.accesses.disuse(self.access_word(place)), place)).collect();
-        places.sort_by_key(|(disuse, _)| u64::MAX - disuse);
-        places.into_iter().map(|(_, place)| place).find(|place| self.may_go(*place))
-    }
-
-    /// The keys with the soonest deadlines.
-    fn soonest(&self, count: usize) -> Vec<Place> {
-        let mut found = Vec::new();
-        for (db, database) in self.databases.iter().enumerate() {
-            let due = database.deadlines.iter().filter_map(|due| {
-                let position =
-                    database.slots.at(due.slot).find_deadline(self.hash_key, due.hash, due.at)?;
-                Some((due.at, Place { db, slot: due.slot, position }))
-            });
-            found.extend(due.filter(|(_, place)| self.may_go(*place)).take(count));
-        }
-        found.sort_by_key(|(at, _)| *at);
-        found.into_iter().map(|(_, place)| place).collect()
-    }
-
-    fn sampled(&self, bytes: u64, count: usize, seed: u64) -> Vec<Victim> {
-        let keys: u64 = self.databases.iter().map(|database| database.key_count() as u64).sum();
-        let (mut rng, mut taken) = (Rng::seeded(seed), BTreeSet::new());
-        let (mut found, mut freed) = (Vec::new(), 0);
-        while keys > 0 && found.len() < count && freed < bytes {
-            let mut attempts = (0..ATTEMPTS_MAX).map(|_| rng.below(keys));
-            let best = attempts.find_map(|first| self.best_of_some(first, keys, &taken));
-            let Some(place) = best else { break };
-            taken.insert((place.db, place.slot, place.position));
-            let victim = self.victim(place);
-            freed += victim.bytes;
-            found.push(victim);
-        }
-        if found.is_empty() && keys > 0 {
-            let first = rng.below(keys);
-            let ranks = (0..WALK_MAX.min(keys)).map(|step| (first + step) % keys);
-            let places = ranks.filter_map(|rank| self.place(rank));
-            found.extend(
-                places.filter(|place| self.may_go(*place)).map(|it| self.victim(it)).take(count),
-            );
-        }
-        found
-    }
-
     /// Samples keys and returns the one to evict for a large request: the one that was written longest ago, or that expires first. Every
-    /// replica makes the same choice, so it cannot depend on reads.
-    fn sample_for_request(&self, rng: &mut Rng, spared: &BTreeSet<&[u8]>) -> Option<Place> {
+    /// replica makes the same choice, so it cannot depend on reads. Among lock-like keys it is the heaviest.
+    fn sample_for_request(
+        &self,
+        rng: &mut Rng,
+        spared: &BTreeSet<&[u8]>,
+        protection_max: Protection,
+    ) -> Option<Place> {
         let keys: u64 = self.databases.iter().map(|database| database.key_count() as u64).sum();
         let samples = (0..COMPARED_FOR_REQUEST).filter_map(|_| self.place(rng.below(keys.max(1))));
+        let samples: Vec<Place> = samples
+            .filter(|place| self.protection(*place) <= protection_max)
+            .filter(|place| !spared.contains(self.item(*place).key))
+            .collect();
         let by_deadline = self.settings().policy().order == Order::SoonestDeadline;
-        samples
-            .filter(|place| self.may_go(*place) && !spared.contains(self.item(*place).key))
-            .min_by_key(|place| {
-                let item = self.item(*place);
-                // A large value may be the one that the waiting client reads.
-                let is_large = item.used_bytes() > LARGE_VALUE_BYTES;
-                (is_large, if by_deadline { item.record.expires_at } else { item.record.changed })
-            })
+        let oldest = samples.iter().copied().min_by_key(|place| {
+            let item = self.item(*place);
+            // A large value may be the one that the waiting client reads.
+            let is_large = item.used_bytes() > LARGE_VALUE_BYTES;
+            (is_large, if by_deadline { item.record.expires_at } else { item.record.changed })
+        })?;
+        let lock = |place: Place| LockLike::of(&self.item(place));
+        let Some(own) = lock(oldest).filter(|_| self.settings().protects()) else {
+            return Some(oldest);
+        };
+        let weights = samples.into_iter().filter_map(|place| Some((lock(place)?.weight(), place)));
+        let heaviest = weights.filter(|(weight, _)| *weight >= own.heavier_weight()).max();
+        Some(heaviest.map_or(oldest, |(_, place)| place))
     }
 
-    /// Takes out a key that was chosen, unless it has changed since; whether it did.
-    fn evict(&mut self, db: usize, key: &[u8], revision: u64, now: u64) -> bool {
-        let Some((place, item)) = self.live(db, key, now) else { return false };
+    /// Where a key that the leader has chosen is, unless it has changed or become protected since.
+    fn confirm_victim(&self, db: usize, key: &[u8], revision: u64, now: u64) -> Option<Place> {
+        let (place, item) = self.live(db, key, now)?;
         let has_changed = item.record.changed != revision && !is_planted(Canary::ChangedEvicted);
-        if has_changed || !self.may_go(place) {
+        if has_changed || self.protection(place) == Protection::Protected {
             mark::reached(Mark::VictimSpared);
-            return false;
+            return None;
         }
-        self.accesses.note_eviction(self.access_word(place));
-        self.remove(place);
-        self.notify(db, Class::Evicted, "evicted", key);
-        true
+        Some(place)
     }
 }
 
@@ -343,6 +342,41 @@ impl StateMachine {
     /// Whether commands that may need more memory are refused.
     pub fn is_full(&self) -> bool {
         self.keyspace.is_full()
+    }
+
+    /// Whether data exceed their limit, and the leader has not reported that nothing is left to evict.
+    pub fn awaits_eviction(&self) -> bool {
+        self.keyspace.room.exhausted_at == u64::MAX && self.exceeds_limit()
+    }
+
+    /// Whether keys are to be evicted because data exceed their limit.
+    pub fn exceeds_limit(&self) -> bool {
+        self.evicts() && self.memory_limit().is_some_and(|limit| self.used_bytes() > limit)
+    }
+
+    /// Whether the leader has found nothing to evict, and data have not shrunk since.
+    pub fn is_exhausted(&self) -> bool {
+        self.used_bytes() >= self.keyspace.room.exhausted_at
+    }
+
+    /// Whether writes are refused although keys are left that the policy would evict if they were not protected.
+    pub fn is_full_of_protected_keys(&self) -> bool {
+        let is_volatile = self.settings().policy().candidates == Candidates::Volatile;
+        let has_ttl = |database: &Database| database.deadlines.count() > 0;
+        self.is_exhausted()
+            && self.exceeds_limit()
+            && (!is_volatile || self.keyspace.databases.iter().any(has_ttl))
+    }
+
+    /// Estimated bytes of all lock-like keys: strings that one command created with `NX` and a TTL.
+    pub fn lock_like_bytes(&self) -> u64 {
+        self.keyspace.locks.bytes()
+    }
+
+    /// The bytes up to which all lock-like keys are protected. `None` if no limit, policy or `evict-protect` makes that matter.
+    pub fn lock_like_bytes_protected(&self) -> Option<u64> {
+        let matters = self.evicts() && self.settings().protects();
+        self.memory_limit().filter(|_| matters).map(locks::share_of)
     }
 
     /// What a command is refused with that may need more memory, when that is full.
@@ -371,19 +405,19 @@ impl StateMachine {
     ) -> Vec<Victim> {
         let keyspace = &self.keyspace;
         keyspace.accesses.tell_time(clock.0);
-        if keyspace.settings().policy().order != Order::SoonestDeadline {
-            return keyspace.sampled(bytes, count, seed);
+        Search::new(keyspace, bytes, count, seed).run()
+    }
+
+    /// Removes a key and counts it as evicted.
+    fn evict_key(&mut self, place: Place, key: &[u8]) {
+        let is_lock_like = self.keyspace.item(place).record.lock_ttl.is_some();
+        if is_lock_like && self.settings().protects() {
+            mark::reached(Mark::LockLikeEvicted);
+            self.statistics.evicted_lock_like_keys += 1;
         }
-        let mut freed = 0;
-        let victims = keyspace.soonest(count).into_iter().map(|place| keyspace.victim(place));
-        victims
-            .take_while(|victim| {
-                let goes = freed < bytes;
-                freed += victim.bytes;
-                goes
-            })
-            .take(count)
-            .collect()
+        self.statistics.evicted_keys += 1;
+        self.keyspace.remove(place);
+        self.keyspace.notify(place.db, Class::Evicted, "evicted", key);
     }
 
     /// A call that a gateway has made with [`words`]. One without victims says that it has found none: until data takes less than now,
@@ -394,9 +428,12 @@ impl StateMachine {
         let mut evicted = 0;
         for [key, revision] in pairs {
             let revision = revision.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-            evicted += i64::from(self.keyspace.evict(db, key, revision, now));
+            if let Some(place) = self.keyspace.confirm_victim(db, key, revision, now) {
+                self.keyspace.accesses.note_eviction(self.keyspace.access_word(place));
+                self.evict_key(place, key);
+                evicted += 1;
+            }
         }
-        self.statistics.evicted_keys += evicted as u64;
         self.keyspace.room.exhausted_at = match (pairs.is_empty(), evicted) {
             (true, _) => self.keyspace.used_bytes(),
             (false, 0) => self.keyspace.room.exhausted_at,
@@ -455,20 +492,23 @@ impl StateMachine {
         let calls = body.into_iter().flat_map(calls_of);
         let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
         let (mut rng, mut misses) = (Rng::seeded(self.stamp.seed ^ self.keyspace.revision), 0);
+        let mut protection_max = Protection::Evictable;
         while before - self.keyspace.used_bytes() < wanted.min(evictable)
             && misses < MISSES_MAX
             && keys_left > 0
         {
-            let Some(place) = self.keyspace.sample_for_request(&mut rng, &spared) else {
+            let Some(place) = self.keyspace.sample_for_request(&mut rng, &spared, protection_max)
+            else {
                 misses += 1;
+                if misses == MISSES_MAX / 2 {
+                    protection_max = Protection::LastResort;
+                }
                 continue;
             };
             (misses, keys_left) = (0, keys_left - 1);
             let key = self.keyspace.item(place).key.to_vec();
-            self.keyspace.remove(place);
-            self.keyspace.notify(place.db, Class::Evicted, "evicted", &key);
+            self.evict_key(place, &key);
             self.keyspace.commit();
-            self.statistics.evicted_keys += 1;
             self.tell_touched(None, sink);
             if self.keyspace.pubsub.has_published() {
                 self.gather_deliveries(sink);
@@ -485,8 +525,10 @@ impl StateMachine {
     }
 
     /// Whether another node chooses what goes: it has to hear of what is read here.
-    pub const fn tell_uses(&mut self, tells: bool) {
-        self.keyspace.accesses.tells = tells;
+    pub fn tell_uses(&mut self, tells: bool) {
+        let order = self.settings().policy().order;
+        let matters = matches!(order, Order::LeastRecentlyUsed | Order::LeastFrequentlyUsed);
+        self.keyspace.accesses.tells = tells && matters;
     }
 
     /// The words of calls, with their databases, that tell the others of keys which would be evicted soon, and were read here.

@@ -54,7 +54,7 @@ impl Deadlines {
     }
 
     /// All of them, the next one first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Deadline> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Deadline> {
         self.order.iter().copied()
     }
 

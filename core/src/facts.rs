@@ -190,6 +190,7 @@ impl StateMachine {
         evaled.for_each(|sha| put(!xxh3_128(sha)));
         put(self.keyspace.pubsub.digest());
         self.keyspace.settings().values().iter().for_each(|value| put(u128::from(*value)));
+        put(xxh3_128(self.keyspace.settings().protected_keys().text().as_bytes()));
         Some(self.users().digest()).filter(|term| *term != 0).into_iter().for_each(&mut put);
         self.keyspace.libraries.digests().for_each(&mut put);
         xxh3_128(&facts)

@@ -31,7 +31,7 @@ use crate::canary::{Canary, is_planted};
 use crate::collections::{Grave, Journal};
 use crate::deletions::Deletions;
 use crate::digest::{deletion_term, rehashed_range};
-use crate::eviction::Room;
+use crate::eviction::{LockUsage, Room, TtlClass};
 use crate::expiry::{Deadline, Deadlines};
 use crate::functions::Libraries;
 use crate::hash::{SLOTS, hash_of, slot_of};
@@ -73,6 +73,7 @@ pub(crate) struct Database {
     counts: Vec<u32>,
     keys: usize,
     used_bytes: u64,
+    locks: LockUsage,
     pub(crate) deadlines: Deadlines,
     digest: u128,
     /// Revision at which the whole database was swapped last.
@@ -97,6 +98,8 @@ pub(crate) struct Keyspace {
     committed_revision: u64,
     /// The sum of the databases' `used_bytes`.
     used_bytes: u64,
+    /// The sum of the databases' `locks`.
+    pub(crate) locks: LockUsage,
     pub(crate) budget: Rc<Budget>,
     pub(crate) scripts: Scripts,
     /// Not replicated.
@@ -139,7 +142,7 @@ pub(crate) struct Keyspace {
 }
 
 /// Where an item is.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Place {
     pub(crate) db: usize,
     pub(crate) slot: u16,
@@ -257,6 +260,7 @@ impl Keyspace {
             first_revision: u64::MAX,
             committed_revision: 0,
             used_bytes: 0,
+            locks: LockUsage::default(),
             budget: Rc::default(),
             scripts: Scripts::default(),
             local_scripts: LocalScripts::default(),
@@ -324,6 +328,7 @@ impl Keyspace {
 
     /// Ends a command. The next command of the same request gets a revision of its own.
     pub(crate) const fn end_command(&mut self) {
+        self.accesses.next_command();
         self.touched = false;
     }
 
@@ -375,6 +380,7 @@ impl Keyspace {
     pub(crate) fn give_up_keys(&mut self) {
         self.databases.iter_mut().for_each(|database| self.reclaim.raze(core::mem::take(database)));
         self.used_bytes = 0;
+        self.locks = LockUsage::default();
     }
 
     /// Takes what nobody needs any more, to free it in steps.
@@ -450,7 +456,7 @@ impl Keyspace {
         db: usize,
         key: &[u8],
         bytes: &[u8],
-        (expires_at, is_lock): (u64, bool),
+        (expires_at, lock_ttl): (u64, Option<TtlClass>),
     ) {
         self.work.build(1);
         let found = self.begin_to_put(db, key);
@@ -458,7 +464,7 @@ impl Keyspace {
         match found {
             Ok(place) if bytes.len() <= INLINE_STRING_MAX => {
                 let value = ValueRef::Inline(Inline::String(bytes));
-                let record = RecordRef { value, expires_at, changed, granted, is_lock };
+                let record = RecordRef { value, expires_at, changed, granted, lock_ttl };
                 let terms = self.account(place, record);
                 let old = self.slot_mut(place).replace_by_string(place.position, record);
                 self.settle(place, terms);
@@ -470,7 +476,7 @@ impl Keyspace {
                     db,
                     key,
                     found,
-                    Record { value, expires_at, changed, granted, is_lock },
+                    Record { value, expires_at, changed, granted, lock_ttl },
                 );
             }
         }
@@ -653,6 +659,7 @@ impl Keyspace {
         let old = core::mem::replace(&mut self.databases[db], empty);
         self.reclaim.note(KEYS_PER_DATABASE, 0);
         self.used_bytes -= old.used_bytes;
+        self.locks.count_all(&old.locks, false);
         let is_repeated = old.flushed_at > self.committed_revision;
         self.undo.push(Undo::Flushed { db, old: Box::new(old), is_repeated });
         let waited_for = self.waiters.ending_in(db);
@@ -683,7 +690,7 @@ impl Keyspace {
 
     pub(crate) fn configure(&mut self, settings: Settings) {
         let old = self.adopt(settings);
-        self.undo.push(Undo::Configured(old));
+        self.undo.push(Undo::Configured(Box::new(old)));
     }
 
     /// Keeps the inverse of a change of subscriptions, or of a message; whether there was one. The revision stays: no key is touched.

@@ -158,8 +158,12 @@ pub struct Statistics {
     pub requests: u64,
     /// Keys taken out to make room.
     pub evicted_keys: u64,
+    /// Lock-like keys among the evicted keys that `evict-protect` could no longer protect.
+    pub evicted_lock_like_keys: u64,
     /// Requests refused because memory was full.
     pub refused_full: u64,
+    /// Requests among those that were refused because only protected keys were left to evict.
+    pub refused_protected: u64,
     /// Requests not executed because they came too late.
     pub too_late: u64,
     /// Parcels dropped as duplicates.
@@ -282,6 +286,7 @@ impl StateMachine {
         let time = stamp.time.max(self.stamp.time).min(UnixMillis(NEVER - 1));
         self.stamp = Stamp { time, seed: stamp.seed };
         self.keyspace.accesses.tell_time(time.0);
+        self.keyspace.forget_exhaustion();
         let expired_max = self.keyspace.notifiable_keys().clamp(1, EXPIRED_PER_ENTRY_MAX);
         let expired = self.keyspace.expire_due(self.stamp.time.0, expired_max);
         self.statistics.expired_keys += expired as u64;
@@ -354,7 +359,7 @@ impl StateMachine {
             self.cluster_id = cluster_id;
             self.keyspace.begin_anew(self.stamp.time);
             self.keyspace.set_hash_key(hash_key);
-            let mut first = *self.keyspace.settings();
+            let mut first = self.keyspace.settings().clone();
             first.read(settings);
             self.keyspace.configure(first);
             let users = Users::read(users).unwrap_or_default();

@@ -167,6 +167,7 @@ marks! {
 
     // What commands do.
     Evicted Designed "evicted" "Memory was full, and keys had to go.";
+    LockLikeEvicted Designed "lock-like-evicted" "Lock-like keys exceeded their share of memory, and one was evicted.";
     NothingToEvict Designed "nothing-to-evict" "Memory was full, and no key was found that may go.";
     OverBudget Designed "over-budget" "A request exceeded its memory budget and was rolled back.";
     VictimSpared Designed "victim-spared" "A key that was to be evicted had changed meanwhile, and stayed.";

@@ -8,6 +8,7 @@ use crate::collections::{
     BoxedSet, Grave, Hash, HashForm, HashRef, Ints, IntsRef, List, Packed, Set, SetRef, Stream,
     Timed, Tree, Zset, ZsetRef,
 };
+use crate::eviction::TtlClass;
 use crate::number::parse_int;
 
 /// Stands for "no deadline" in [`Record::expires_at`].
@@ -537,8 +538,8 @@ pub(crate) struct Record {
     pub(crate) expires_at: u64,
     pub(crate) changed: u64,
     pub(crate) granted: u64,
-    /// Set where there was none, with a deadline, by one command: somebody relies on its being there until then.
-    pub(crate) is_lock: bool,
+    /// Set for a lock-like key, which one command created with `NX` and a TTL.
+    pub(crate) lock_ttl: Option<TtlClass>,
 }
 
 /// The same, where it is.
@@ -548,7 +549,7 @@ pub(crate) struct RecordRef<'a> {
     pub(crate) expires_at: u64,
     pub(crate) changed: u64,
     pub(crate) granted: u64,
-    pub(crate) is_lock: bool,
+    pub(crate) lock_ttl: Option<TtlClass>,
 }
 
 /// A key with what it holds.
@@ -568,19 +569,19 @@ pub(crate) struct ItemRef<'a> {
 impl Record {
     /// What a command of this revision makes of a key.
     pub(crate) const fn new(value: Value, expires_at: u64, revision: u64) -> Self {
-        Self { value, expires_at, changed: revision, granted: revision, is_lock: false }
+        Self { value, expires_at, changed: revision, granted: revision, lock_ttl: None }
     }
 
     pub(crate) const fn as_ref(&self) -> RecordRef<'_> {
-        let Self { expires_at, changed, granted, is_lock, .. } = *self;
-        RecordRef { value: ValueRef::Held(&self.value), expires_at, changed, granted, is_lock }
+        let Self { expires_at, changed, granted, lock_ttl, .. } = *self;
+        RecordRef { value: ValueRef::Held(&self.value), expires_at, changed, granted, lock_ttl }
     }
 }
 
 impl RecordRef<'_> {
     /// Type and form of the value, and above them whether it is a lock: as digest and snapshots have it.
     pub(crate) fn tag(self) -> u8 {
-        self.value.tag() | if self.is_lock { tag::LOCK } else { 0 }
+        self.value.tag() | if self.lock_ttl.is_some() { tag::LOCK } else { 0 }
     }
 
     /// Whether the key is there at this time. It may have ended, or all there is of it, and not be deleted yet.
@@ -604,8 +605,8 @@ impl ItemRef<'_> {
     }
 
     pub(crate) fn to_item(self) -> Item {
-        let RecordRef { value, expires_at, changed, granted, is_lock } = self.record;
-        let record = Record { value: value.to_value(), expires_at, changed, granted, is_lock };
+        let RecordRef { value, expires_at, changed, granted, lock_ttl } = self.record;
+        let record = Record { value: value.to_value(), expires_at, changed, granted, lock_ttl };
         Item { key: self.key.into(), record }
     }
 }

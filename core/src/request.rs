@@ -40,6 +40,7 @@ impl StateMachine {
         let refusal = is_client.then(|| self.refusal_when_full(&request.body)).flatten();
         if let Some(refusal) = refusal {
             self.statistics.refused_full += 1;
+            self.statistics.refused_protected += u64::from(self.is_full_of_protected_keys());
             return Handled::Outcome(Outcome::Reply(Reply::Error(refusal)));
         }
         // An import arrives in pieces, and a key that was evicted between two of them would come back incomplete.
@@ -266,13 +267,16 @@ impl StateMachine {
                 .map(Blocking::Done);
         }
         let mark = self.keyspace.mark();
-        self.within_read_budget(earlier_bytes, |machine| {
+        self.keyspace.accesses.is_read_private = true;
+        let outcome = self.within_read_budget(earlier_bytes, |machine| {
             machine.execute(run, argv, surroundings, sink).unwrap_or_else(|_| {
                 machine.keyspace.roll_back(mark);
                 machine.statistics.contained_panics += 1;
                 Err(READ_PANICKED)
             })
-        })
+        });
+        self.keyspace.accesses.is_read_private = false;
+        outcome
     }
 
     /// Runs a command and returns its result. Its changes stay in the undo list until the request ends.

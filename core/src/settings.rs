@@ -8,11 +8,16 @@ use alloc::vec::Vec;
 use crate::accesses::Noted;
 use crate::error::{ReplyError, Result};
 use crate::events::{Class, Classes};
-use crate::eviction::{Order, Policy};
+use crate::eviction::{KeyPatterns, Order, Policy};
 use crate::number::{parse_int, parse_memory};
 
 /// Instructions that a script may be allowed: some minutes, in which no node does anything else.
 const SCRIPT_INSTRUCTIONS_MAX: i64 = 50_000_000_000;
+
+/// The one setting whose value is text, and so has no row in [`TABLE`].
+const PROTECTED_KEYS: &str = "evict-protect-keys";
+/// Its number in snapshots and in the bootstrap entry. The text is stored as consecutive values, the last one padded with zeros.
+const PROTECTED_KEYS_NUMBER: u8 = 132;
 
 /// A setting. Its value is a number, whatever people write.
 struct Setting {
@@ -65,14 +70,18 @@ const TABLE: [Setting; 7] = [
 ];
 
 /// All of them, with their values.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
     values: [u64; TABLE.len()],
+    protected_keys: KeyPatterns,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { values: TABLE.map(|setting| setting.default) }
+        Self {
+            values: TABLE.map(|setting| setting.default),
+            protected_keys: KeyPatterns::default(),
+        }
     }
 }
 
@@ -107,24 +116,39 @@ impl Settings {
         self.values[4] == 1
     }
 
+    /// Patterns for keys that are never evicted.
+    pub(crate) const fn protected_keys(&self) -> &KeyPatterns {
+        &self.protected_keys
+    }
+
+    /// Bytes that the settings take beyond their fixed size.
+    pub(crate) const fn used_bytes(&self) -> usize {
+        self.protected_keys.text().len()
+    }
+
     /// What has to be noted of keys that are used.
     pub(crate) fn noted(&self) -> Noted {
         match self.policy().order {
-            Order::LeastRecentlyUsed => Noted::Time,
             Order::LeastFrequentlyUsed => {
                 Noted::Frequency { log_factor: self.values[5], decay_minutes: self.values[6] }
             }
-            Order::Random | Order::SoonestDeadline => Noted::Nothing,
+            Order::LeastRecentlyUsed | Order::Random | Order::SoonestDeadline => Noted::Time,
         }
     }
 
     /// Names and values, as CONFIG GET tells them.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, String)> {
-        TABLE.iter().zip(self.values).map(|(setting, value)| (setting.name, (setting.show)(value)))
+        let rows = TABLE.iter().zip(self.values);
+        let numbers = rows.map(|(setting, value)| (setting.name, (setting.show)(value)));
+        numbers.chain([(PROTECTED_KEYS, self.protected_keys.text().into())])
     }
 
     /// Sets one to what CONFIG SET says; none if its name is none of these.
     pub fn set(&mut self, name: &[u8], value: &[u8]) -> Option<Result<()>> {
+        if name.eq_ignore_ascii_case(PROTECTED_KEYS.as_bytes()) {
+            let patterns = KeyPatterns::parse(value).map_err(|why| refusal(PROTECTED_KEYS, &why));
+            return Some(patterns.map(|patterns| self.protected_keys = patterns));
+        }
         let mut rows = TABLE.iter().zip(&mut self.values);
         let (setting, own) =
             rows.find(|(setting, _)| setting.name.as_bytes().eq_ignore_ascii_case(name))?;
@@ -159,17 +183,27 @@ impl Settings {
                 into.extend_from_slice(&value.to_le_bytes());
             }
         }
+        for chunk in self.protected_keys.text().as_bytes().chunks(size_of::<u64>()) {
+            into.push(PROTECTED_KEYS_NUMBER);
+            into.extend(chunk.iter().copied().chain([0; 8]).take(size_of::<u64>()));
+        }
     }
 
     /// Takes back what was written; whether all of it is known.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> bool {
         let (values, rest) = bytes.as_chunks::<9>();
         let mut is_known = rest.is_empty();
+        let mut patterns = Vec::new();
         for [number, value @ ..] in values {
+            if *number == PROTECTED_KEYS_NUMBER {
+                patterns.extend(value.iter().filter(|byte| **byte != 0));
+                continue;
+            }
             let own = self.values.get_mut(usize::from(*number));
             is_known &= own.map(|own| *own = u64::from_le_bytes(*value)).is_some();
         }
-        is_known
+        let patterns = KeyPatterns::parse(&patterns);
+        patterns.map(|patterns| self.protected_keys = patterns).is_ok() && is_known
     }
 }
 

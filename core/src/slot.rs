@@ -39,7 +39,7 @@ const FIRST_ITEMS_PREFETCHED: usize = 16;
 #[repr(align(64))] // one cache line
 pub(crate) struct Slot {
     held: Option<Box<Held>>,
-    /// How items were used, one word each, where that is noted; the last ones may be missing.
+    /// How items were used, one word each; the last ones may be missing.
     words: Vec<Cell<u32>>,
     /// Revision of the last deletion: a watched missing key holds only if there was none since.
     pub(crate) deleted_at: u64,
@@ -188,7 +188,7 @@ impl Slot {
         self.held.as_mut()?.values.pop()
     }
 
-    /// How an item was used, where that is noted.
+    /// How an item was used.
     pub(crate) fn word(&self, position: usize) -> Option<&Cell<u32>> {
         self.words.get(position)
     }
@@ -278,8 +278,8 @@ impl<'a> SlotRef<'a> {
                 .held(number)
                 .map_or(nothing, ValueRef::Held),
         };
-        let Parts { key, expires_at, changed, granted, is_lock, .. } = parts;
-        ItemRef { key, record: RecordRef { value, expires_at, changed, granted, is_lock } }
+        let Parts { key, expires_at, changed, granted, lock_ttl, .. } = parts;
+        ItemRef { key, record: RecordRef { value, expires_at, changed, granted, lock_ttl } }
     }
 
     pub(crate) fn items(self) -> impl ExactSizeIterator<Item = ItemRef<'a>> + Clone {
@@ -406,13 +406,9 @@ impl SlotMut<'_> {
         self.words.truncate(last);
     }
 
-    /// Forgets how items were used, or begins anew with the same word for all.
-    pub(crate) fn reset_words(&mut self, word: Option<u32>) {
-        self.words = Vec::new();
-        if let (Some(word), Some(last)) = (word, self.len().checked_sub(1)) {
-            self.set_word(last, word);
-            self.words.iter().for_each(|own| own.set(word));
-        }
+    /// Gives all items the same word.
+    pub(crate) fn reset_words(&mut self, word: u32) {
+        self.words.iter().for_each(|own| own.set(word));
     }
 
     /// Gives an item other contents; answers those that it had.
@@ -423,14 +419,14 @@ impl SlotMut<'_> {
 
     /// The same with a string that is short enough to stand in the heap.
     pub(crate) fn replace_by_string(&mut self, position: usize, record: RecordRef<'_>) -> Record {
-        let RecordRef { value, expires_at, changed, granted, is_lock } = record;
+        let RecordRef { value, expires_at, changed, granted, lock_ttl } = record;
         let value = Ok(Inline::String(value.flat()));
         self.replace_by(position, |_| Parts {
             key: &[],
             expires_at,
             changed,
             granted,
-            is_lock,
+            lock_ttl,
             value,
             size: 0,
         })
@@ -465,7 +461,8 @@ impl SlotMut<'_> {
         let before = self.as_ref().parts_at(place);
         let layout = before.layout();
         if (Parts { expires_at, changed, granted, ..before }).fits(layout) {
-            return layout.write_facts(facts, self.group.heap.at_mut(place));
+            layout.write_facts(facts, self.group.heap.at_mut(place));
+            return;
         }
         let mut bytes = self.group.heap.lend();
         let before = self.parts(position);
@@ -482,7 +479,7 @@ impl SlotMut<'_> {
         offset: usize,
         bytes: &[u8],
     ) {
-        let Parts { expires_at, changed, granted, is_lock, value, .. } = self.parts(position);
+        let Parts { expires_at, changed, granted, lock_ttl, value, .. } = self.parts(position);
         let mut string = match value.map(|inline| inline.bytes().to_vec()) {
             Ok(string) => string,
             Err(number) => {
@@ -501,7 +498,7 @@ impl SlotMut<'_> {
         string.resize(length, 0);
         string[offset..offset + bytes.len()].copy_from_slice(bytes);
         let value = Value::Growing(Box::new(string));
-        self.replace(position, Record { value, expires_at, changed, granted, is_lock });
+        self.replace(position, Record { value, expires_at, changed, granted, lock_ttl });
     }
 
     /// Gives every key a new hash.
@@ -554,6 +551,7 @@ mod tests {
 
     use super::*;
     use crate::collections::{Hash, List, Zset};
+    use crate::eviction::TtlClass;
     use crate::record::NEVER;
     use crate::record::tag;
     use crate::rng::Rng;
@@ -582,7 +580,8 @@ mod tests {
         };
         let expires_at = if rng.below(2) == 0 { NEVER } else { round };
         let granted = if rng.below(2) == 0 { round } else { rng.next() };
-        Record { value, expires_at, changed: round, granted, is_lock: rng.below(4) == 0 }
+        let lock_ttl = TtlClass::of(round).filter(|_| rng.below(4) == 0);
+        Record { value, expires_at, changed: round, granted, lock_ttl }
     }
 
     /// Key, tag, bytes and facts.

@@ -59,8 +59,8 @@ impl Slots {
         self.for_each(|mut slot| slot.rehash(hash_key));
     }
 
-    /// Forgets how keys were used, or begins anew with the same for all.
-    pub(crate) fn reset_words(&mut self, word: Option<u32>) {
+    /// Gives all keys the same record of their use.
+    pub(crate) fn reset_words(&mut self, word: u32) {
         self.for_each(|mut slot| slot.reset_words(word));
     }
 

@@ -90,7 +90,7 @@ pub(crate) enum Undo {
     Script(scripts::Change),
     ScriptsFlushed(Box<Scripts>),
     Library(functions::Change),
-    Configured(Settings),
+    Configured(Box<Settings>),
     PubSub(pubsub::Change),
     User(acl::Change),
 }
@@ -120,6 +120,7 @@ impl Undo {
             Self::Script(change) => (change.bytes() as u64, 0),
             Self::ScriptsFlushed(scripts) => (scripts.size().1 as u64, 0),
             Self::Library(change) => (change.bytes() as u64, 0),
+            Self::Configured(old) => ((size_of::<Settings>() + old.used_bytes()) as u64, 0),
             Self::PubSub(change) => (change.bytes() as u64, 0),
             Self::User(change) => (change.bytes() as u64, 0),
             _ => (0, 0),

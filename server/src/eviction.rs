@@ -1,6 +1,6 @@
 //! Makes room when memory is full: the node that leads chooses what goes (`core/src/eviction.rs`) and says so in the log, ahead of what its
 //! own clients write. It counts what they have sent and what is not applied yet, so memory stays below its limit and nobody is refused;
-//! what other nodes' clients write may go a little above it. Also tells the others how much this node can hold.
+//! what other nodes' clients write may go a little above it, and then waits too. Also tells the others how much this node can hold.
 
 use std::time::Duration;
 
@@ -36,6 +36,10 @@ pub(crate) struct Eviction {
     client_rests_until: Duration,
     /// When it was last logged that writes are refused, and how many were then.
     refusal_logged: Option<(Duration, u64)>,
+    /// When the eviction of lock-like keys was last logged, and how many had been evicted then.
+    lock_eviction_logged: Option<(Duration, u64)>,
+    /// When it was last logged that only protected keys are left.
+    protection_logged: Option<Duration>,
 }
 
 impl<C: Clock> Shell<C> {
@@ -45,24 +49,28 @@ impl<C: Clock> Shell<C> {
             return false;
         };
         // What is imported comes in pieces: a key that went in the middle would come back as a part of itself.
-        if self.status.role() != Role::Leader || self.importer.is_some() {
+        if self.importer.is_some() {
             return false;
-        }
-        if self.check_state_health().is_err() {
-            return false; // the other nodes may have enough memory
         }
         let to_come = self.batches.waiting_bytes() + self.batches.bytes_inflight();
         let used = self.machine.used_bytes() + to_come as u64;
         let Some(excess) = used.checked_sub(limit).filter(|excess| *excess > 0) else {
             return false;
         };
+        if self.check_state_health().is_err() {
+            return false; // the other nodes may have enough memory
+        }
         let is_much = excess > self.machine.memory_slack() / 2; // the rest is for other nodes' clients
+        if self.status.role() != Role::Leader {
+            // Clients can write faster than the leader evicts. They wait for it instead of being refused.
+            return is_much && self.machine.awaits_eviction();
+        }
         let passed = self.machine.gateway(self.origin.node).map_or(0, |own| own.passed);
         if self.eviction.last > passed {
             return is_much;
         }
         let now = self.clock.monotonic();
-        if now < self.eviction.rests_until {
+        if now < self.eviction.rests_until && !self.machine.awaits_eviction() {
             return false;
         }
         let (clock, seed) = (self.log_time(), self.figures.read_seed());
@@ -70,7 +78,7 @@ impl<C: Clock> Shell<C> {
         if victims.is_empty() {
             mark::reached(Mark::NothingToEvict);
             self.eviction.rests_until = now + FRUITLESS_REST;
-            if self.machine.used_bytes() > limit && !self.machine.is_full() {
+            if self.machine.used_bytes() > limit && !self.machine.is_exhausted() {
                 self.eviction.last = self.say(0, &words(&[]));
             }
             return false;
@@ -187,12 +195,54 @@ impl<C: Clock> Shell<C> {
     /// Counts a command that is refused here because memory is full, and answers its error. The state would refuse it as well.
     pub(crate) fn refuse_when_full(&mut self) -> ReplyError {
         self.figures.refused_full += 1;
+        self.figures.refused_protected += u64::from(self.machine.is_full_of_protected_keys());
         self.watch_room();
         self.machine.out_of_memory()
     }
 
+    /// Warns, at most once an hour each, that lock-like keys are evicted, and that protected keys cause refusals.
+    fn watch_protection(&mut self) {
+        let evicted = self.machine.statistics().evicted_lock_like_keys;
+        let is_full = self.machine.is_full_of_protected_keys();
+        if evicted == 0 && !is_full {
+            return;
+        }
+        let now = self.clock.monotonic();
+        let is_due = |at: Duration| now >= at + REFUSAL_LOGGED_EVERY;
+        let limit = self.machine.memory_limit().unwrap_or(0);
+        let logged = self.eviction.lock_eviction_logged;
+        if evicted > 0 && logged.is_none_or(|(at, then)| evicted != then && is_due(at)) {
+            self.eviction.lock_eviction_logged = Some((now, evicted));
+            tracing::warn!(
+                "eviction protection is lifted for some lock-like keys (strings set with NX and a TTL): they take {} of {limit} bytes, and \
+                 {evicted} were evicted, the largest and longest-lived first. That is harmless if they are cache entries. Name locks \
+                 that must never be evicted in `evict-protect-keys`",
+                self.machine.lock_like_bytes()
+            );
+        }
+        if is_full && self.eviction.protection_logged.is_none_or(is_due) {
+            self.eviction.protection_logged = Some(now);
+            tracing::warn!(
+                "memory is full: {} of {limit} bytes are used, and only protected keys are left to evict: lists, sorted sets and streams \
+                 without a TTL and locks (`evict-protect`), or keys that match `evict-protect-keys`. Writes that need more are refused \
+                 with OOM; nothing was lost. Delete keys, give them a TTL, change those settings, or {}",
+                self.machine.used_bytes(),
+                self.how_to_raise_limit()
+            );
+        }
+    }
+
+    fn how_to_raise_limit(&self) -> &'static str {
+        if self.machine.is_short_of_room() {
+            "give more memory to the node that has least, which bounds data on all nodes"
+        } else {
+            "raise `maxmemory`"
+        }
+    }
+
     /// Logs that writes are refused, at the first one and then once an hour: nobody may read the clients' logs.
     pub(crate) fn watch_room(&mut self) {
+        self.watch_protection();
         let refused = self.machine.statistics().refused_full + self.figures.refused_full;
         let now = self.clock.monotonic();
         let is_known =
@@ -202,6 +252,9 @@ impl<C: Clock> Shell<C> {
         }
         self.eviction.refusal_logged = Some((now, refused));
         let (used, limit) = (self.machine.used_bytes(), self.machine.memory_limit().unwrap_or(0));
+        if self.machine.is_full_of_protected_keys() {
+            return; // `watch_protection` logs it
+        }
         if !self.machine.is_full() {
             tracing::warn!(
                 "a request was refused with OOM because it needed more memory than was available; it was not applied. {used} of {limit} \
@@ -210,15 +263,11 @@ impl<C: Clock> Shell<C> {
             return;
         }
         let why = if self.machine.evicts() {
-            "no key is left that may be evicted (`evict-protect yes` keeps locks, lists and sorted sets)"
+            "the policy finds no key to evict, or not fast enough"
         } else {
             "`maxmemory-policy noeviction` keeps every key"
         };
-        let raise = if self.machine.is_short_of_room() {
-            "give more memory to the node that has least, which bounds data on all nodes"
-        } else {
-            "raise `maxmemory`"
-        };
+        let raise = self.how_to_raise_limit();
         tracing::warn!(
             "memory is full: {used} of {limit} bytes are used, and {why}. Writes that need more are refused with OOM; nothing was lost. Delete \
              keys, {raise}, or choose another policy"

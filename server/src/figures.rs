@@ -23,6 +23,8 @@ pub struct Figures {
     pub(crate) scrub_rounds: u64,
     /// Commands that were refused here because memory was full: they never came to the state, which counts its own.
     pub(crate) refused_full: u64,
+    /// Commands among those that were refused because only protected keys were left to evict.
+    pub(crate) refused_protected: u64,
     /// Connections that ended because all clients took too much memory,
     pub(crate) evicted_clients: u64,
     /// because one sent too much at once,
@@ -50,6 +52,7 @@ impl Figures {
             unknown: 0,
             scrub_rounds: 0,
             refused_full: 0,
+            refused_protected: 0,
             evicted_clients: 0,
             ended_by_query: 0,
             ended_by_output: 0,
@@ -62,7 +65,7 @@ impl Figures {
     pub(crate) const fn reset(&mut self) {
         (self.connections_received, self.connections_rejected) = (0, 0);
         (self.commands_received, self.snapshot_step_max) = (0, Duration::ZERO);
-        (self.refused_full, self.evicted_clients) = (0, 0);
+        (self.refused_full, self.refused_protected, self.evicted_clients) = (0, 0, 0);
         (self.ended_by_query, self.ended_by_output) = (0, 0);
     }
 

@@ -61,7 +61,7 @@ impl<C: Clock> Shell<C> {
             self.tick_asked_at = None; // an earlier one may have got lost with its leader
             self.ask_for_tick();
         }
-        if self.batches.has_waiting() || self.machine.is_full() {
+        if self.batches.has_waiting() || self.machine.exceeds_limit() {
             self.flush(); // there may be keys to evict by now
         }
         self.look_at_activity(now);

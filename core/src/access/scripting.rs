@@ -160,6 +160,7 @@ impl Txn<'_> {
 impl ScriptHost for Txn<'_> {
     fn call(&mut self, argv: &[&[u8]]) -> Result<Called> {
         self.script.calls += 1;
+        self.keyspace.accesses.next_command();
         self.keyspace.telling.call(self.db, argv);
         let renamed = self.by.map_or_else(Renamed::default, |by| by.renamed);
         let name = argv.first().copied().unwrap_or_default();

@@ -3,6 +3,7 @@
 use super::{Expiry, Txn};
 use crate::canary::{Canary, is_planted};
 use crate::error::{ReplyError, Result};
+use crate::eviction::TtlClass;
 use crate::record::{NEVER, Value};
 use crate::stamp::UnixMillis;
 
@@ -28,7 +29,7 @@ impl Txn<'_> {
             }
             Expiry::At(at) => at.0.min(NEVER - 1),
         };
-        self.keyspace.set_string(self.db, key, value, (expires_at, false));
+        self.keyspace.set_string(self.db, key, value, (expires_at, None));
     }
 
     /// Creates a string that somebody relies on until its deadline: a lock. A time at or before now deletes.
@@ -40,7 +41,8 @@ impl Txn<'_> {
         if until <= self.now {
             self.remove(key);
         } else {
-            self.keyspace.set_string(self.db, key, value, (until.0.min(NEVER - 1), true));
+            let ttl = TtlClass::of(until.0 - self.now.0);
+            self.keyspace.set_string(self.db, key, value, (until.0.min(NEVER - 1), ttl));
         }
     }
 

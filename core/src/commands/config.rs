@@ -39,7 +39,7 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if !left.is_empty() {
         return Err(ReplyError::SYNTAX);
     }
-    let mut settings = *tx.settings();
+    let mut settings = tx.settings().clone();
     for [name, value] in pairs.iter().filter(|[name, _]| *name != ANNOUNCED && *name != ROOM) {
         let set = settings.set(name, value);
         set.unwrap_or_else(|| Err(unknown(&String::from_utf8_lossy(name))))?;

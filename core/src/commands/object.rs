@@ -2,8 +2,7 @@
 //!
 //! What it says is a function of the state, so that every replica says the same. A string's encoding follows from its bytes: which form it
 //! has in memory depends on how it came about, and is no part of the state, so one of few bytes is `embstr` (or `int`) also after APPEND.
-//! How keys were used is noted by each node for itself, and only under a policy that needs it: in a script, and without such a policy,
-//! nothing was ever idle.
+//! IDLETIME and FREQ are the exception: each node notes for itself how keys were used, so a script that all replicas run gets 0.
 
 use super::args::Args;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::{Keyspace, Place, WHOLE};
 use crate::digest::{chunk_terms, facts_term};
+use crate::eviction::{LockLike, LockUsage};
 use crate::expiry::Deadline;
 use crate::hash::hash_of;
 use crate::record::{Item, ItemRef, NEVER, Record, RecordRef};
@@ -29,6 +30,15 @@ impl Share {
             used_bytes: item.used_bytes(),
             hashed_bytes: value.len().min(to).saturating_sub(from),
         }
+    }
+}
+
+/// Adds an item to the counts of lock-like keys, or removes it, if it is one.
+#[inline(always)]
+#[allow(clippy::inline_always)] // as `Share::of`
+fn count_lock(counts: [&mut LockUsage; 2], item: &ItemRef<'_>, is_added: bool) {
+    if let Some(lock) = LockLike::of(item) {
+        counts.into_iter().for_each(|usage| usage.count(lock, is_added));
     }
 }
 
@@ -81,6 +91,8 @@ impl Keyspace {
             database.deadlines.remove(deadline(old.record.expires_at), twin);
             database.deadlines.add(deadline(record.expires_at));
         }
+        count_lock([&mut database.locks, &mut self.locks], &old, false);
+        count_lock([&mut database.locks, &mut self.locks], &new, true);
         database.deadlines.exchange_fields(&old, &new);
         after.terms.wrapping_sub(before.terms)
     }
@@ -96,6 +108,7 @@ impl Keyspace {
         let share = Share::of(&mut self.scratch, &item, (from, to));
         database.used_bytes -= share.used_bytes;
         self.used_bytes -= share.used_bytes;
+        count_lock([&mut database.locks, &mut self.locks], &item, false);
         let at = item.record.expires_at;
         if at != NEVER {
             let hash = hash_of(self.hash_key, item.key);
@@ -114,6 +127,7 @@ impl Keyspace {
         self.work.touch(share.hashed_bytes);
         database.used_bytes += share.used_bytes;
         self.used_bytes += share.used_bytes;
+        count_lock([&mut database.locks, &mut self.locks], &item, true);
         let at = item.record.expires_at;
         if at != NEVER {
             let hash = hash_of(self.hash_key, item.key);

@@ -79,13 +79,13 @@ impl Keyspace {
     }
 
     fn change_by(&mut self, place: Place, is_seen: bool, work: &mut dyn FnMut(&mut Value) -> bool) {
-        let RecordRef { value, expires_at, changed, granted, is_lock } = self.item(place).record;
+        let RecordRef { value, expires_at, changed, granted, lock_ttl } = self.item(place).record;
         let revisions = |revision| if is_seen { (revision, revision) } else { (changed, granted) };
         let (old, kept, before, after);
         if matches!(value.content(), Content::Entries { .. }) && self.may_lend(place) {
             let Some((husk, extent)) = self.work_in_place(place, work) else { return };
             (kept, before, after) = (Kept::Husk, Extent::of(&husk), extent);
-            old = Record { value: husk, expires_at, changed, granted, is_lock };
+            old = Record { value: husk, expires_at, changed, granted, lock_ttl };
             let revisions = revisions(self.touch());
             self.revise(place, &old, revisions);
         } else {
@@ -96,7 +96,7 @@ impl Keyspace {
             }
             (kept, after) = (Kept::Shared, Extent::of(&value));
             let (changed, granted) = revisions(self.touch());
-            old = self.exchange(place, Record { value, expires_at, changed, granted, is_lock });
+            old = self.exchange(place, Record { value, expires_at, changed, granted, lock_ttl });
         }
         self.reclaim.note_change(before.trees, after.trees); // what is not kept is freed at once
         self.keep_old(place, old, kept);

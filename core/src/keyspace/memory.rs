@@ -35,10 +35,10 @@ impl Keyspace {
         self.used_bytes
     }
 
-    /// Estimated bytes of the rest of the state: scripts, functions, users, subscriptions and blocked requests.
+    /// Estimated bytes of the rest of the state: scripts, functions, settings, users, subscriptions and blocked requests.
     #[inline]
     pub(crate) fn metadata_bytes(&self) -> u64 {
-        let code = self.scripts.size().1 + self.libraries.size().2;
+        let code = self.scripts.size().1 + self.libraries.size().2 + self.settings.used_bytes();
         (code + self.acl.users.used_bytes() + self.pubsub.used_bytes() + self.waiters.used_bytes())
             as u64
     }

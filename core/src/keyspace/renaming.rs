@@ -75,8 +75,8 @@ impl Keyspace {
 
     fn exchange_value(&mut self, place: Place, value: Value) -> Value {
         let record = self.item(place).record;
-        let RecordRef { expires_at, changed, granted, is_lock, .. } = record;
-        self.exchange(place, Record { value, expires_at, changed, granted, is_lock }).value
+        let RecordRef { expires_at, changed, granted, lock_ttl, .. } = record;
+        self.exchange(place, Record { value, expires_at, changed, granted, lock_ttl }).value
     }
 }
 

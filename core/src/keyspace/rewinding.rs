@@ -79,6 +79,7 @@ impl Keyspace {
             Undo::Renamed { db, key, was_listed } => drop(self.moved.set(db, &key, was_listed)),
             Undo::Flushed { db, old, .. } => {
                 self.used_bytes += old.used_bytes;
+                self.locks.count_all(&old.locks, true);
                 self.databases[db] = *old;
             }
             Undo::Blocked(number) => self.waiters.take_back(number),
@@ -90,7 +91,7 @@ impl Keyspace {
             Undo::Script(change) => self.scripts.undo(change),
             Undo::ScriptsFlushed(scripts) => self.scripts = *scripts,
             Undo::Library(change) => self.libraries.undo(change),
-            Undo::Configured(settings) => drop(self.adopt(settings)),
+            Undo::Configured(settings) => drop(self.adopt(*settings)),
             Undo::PubSub(change) => self.pubsub.undo(change),
             Undo::User(change) => self.restore_user(change),
         }

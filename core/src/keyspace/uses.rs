@@ -8,31 +8,39 @@ impl Keyspace {
     /// What all nodes are set to is this from now on; answers what it was.
     pub(super) fn adopt(&mut self, settings: Settings) -> Settings {
         if self.accesses.note(settings.noted()) {
-            let word = self.accesses.notes().then(|| self.accesses.first());
+            let word = self.accesses.first();
             self.databases.iter_mut().for_each(|database| database.slots.reset_words(word));
         }
         core::mem::replace(&mut self.settings, settings)
     }
 
     /// A key was changed.
+    #[inline]
     pub(super) fn note_change(&mut self, place: Place) {
-        if !self.accesses.is_on() {
-            return;
-        }
         let mut slot = self.databases[place.db].slots.at_mut(place.slot);
-        let known = slot.word(place.position).map(core::cell::Cell::get);
-        let word = known.map_or_else(|| self.accesses.first(), |word| self.accesses.used(word));
-        slot.set_word(place.position, word);
+        match slot.word(place.position) {
+            Some(word) => word.set(self.accesses.used(place, word.get())),
+            None => slot.set_word(place.position, self.accesses.created(place)),
+        }
     }
 
     /// A key's value was read.
+    #[inline]
     pub(crate) fn note_read(&self, place: Place, key: &[u8]) {
         let slot = self.databases[place.db].slots.at(place.slot);
-        if let Some(word) = slot.word(place.position) {
-            let (old, new) = (word.get(), self.accesses.used(word.get()));
-            word.set(new);
-            self.accesses.note_read((old, new), place.db, key);
+        let Some(word) = slot.word(place.position) else { return };
+        if self.accesses.tells {
+            let old = word.replace(self.accesses.used(place, word.get()));
+            self.report_read(place, key, (old, word.get()));
+        } else {
+            word.set(self.accesses.used(place, word.get()));
         }
+    }
+
+    #[inline(never)]
+    fn report_read(&self, place: Place, key: &[u8], words: (u32, u32)) {
+        self.accesses
+            .note_read(words, place.db, key, || self.item(place).record.lock_ttl.is_some());
     }
 
     /// A key has come from a server where it was used like this.

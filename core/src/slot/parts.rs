@@ -2,20 +2,21 @@
 //!
 //! ```text
 //! item = flags u8 · key length · value length, or number of what is held
-//!      · changed u64 · [granted u64] · [expires at u64] · key · [value]
+//!      · [TTL class u8] · changed u64 · [granted u64] · [expires at u64] · key · [value]
 //! ```
 //! Lengths have 7 bits a byte, lowest first. The other numbers have a fixed width, for an item is read several times for each command.
-//! `granted` stands there if it is not `changed`, `expires at` if there is a deadline.
+//! `granted` stands there if it is not `changed`, `expires at` if there is a deadline, the TTL class if the key is lock-like.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::Held;
 use crate::collections::{length_and_rest, put_length};
+use crate::eviction::TtlClass;
 use crate::record::{Inline, NEVER, Record};
 
 /// Bytes of an item's flags and numbers.
-const NUMBERS_BYTES_MAX: usize = 45;
+const NUMBERS_BYTES_MAX: usize = 46;
 const HAS_GRANTED: u8 = 1;
 const HAS_DEADLINE: u8 = 2;
 const IS_HELD: u8 = 4;
@@ -34,7 +35,7 @@ pub(super) struct Parts<'a> {
     pub(super) expires_at: u64,
     pub(super) changed: u64,
     pub(super) granted: u64,
-    pub(super) is_lock: bool,
+    pub(super) lock_ttl: Option<TtlClass>,
     /// What stands in the heap, or the number of what is held.
     pub(super) value: Result<Inline<'a>, u32>,
     /// Bytes of all of it.
@@ -51,13 +52,13 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Writes deadline and revisions that fit into the bytes that begin with its item.
+    /// Writes deadline and revisions that fit into the bytes that begin with its item. Returns the offset of the first of them.
     #[inline]
     pub(super) fn write_facts(
         self,
         (expires_at, changed, granted): (u64, u64, u64),
         bytes: &mut [u8],
-    ) {
+    ) -> usize {
         let (flags, length) = self.head;
         let value_bytes = if flags & IS_HELD == 0 { length } else { 0 };
         let mut at = self.size - value_bytes - self.key_bytes;
@@ -72,6 +73,7 @@ impl Layout {
             put_in_front(granted);
         }
         put_in_front(changed);
+        at
     }
 }
 
@@ -90,7 +92,7 @@ impl<'a> Parts<'a> {
         expires_at: NEVER,
         changed: 0,
         granted: 0,
-        is_lock: false,
+        lock_ttl: None,
         value: Ok(Inline::NOTHING),
         size: 0,
     };
@@ -98,24 +100,24 @@ impl<'a> Parts<'a> {
     /// The item's contents, taken out of what is held; its bytes still stand there.
     #[inline]
     pub(super) fn take(&self, held: &mut Option<Box<Held>>) -> Record {
-        let Self { expires_at, changed, granted, is_lock, .. } = *self;
+        let Self { expires_at, changed, granted, lock_ttl, .. } = *self;
         let value = match self.value {
             Ok(inline) => inline.to_value(),
             Err(number) => held.as_mut().map(|held| held.take(number)).unwrap_or_default(),
         };
-        Record { value, expires_at, changed, granted, is_lock }
+        Record { value, expires_at, changed, granted, lock_ttl }
     }
 
     /// An item with these contents, still without its key. A long value is taken out of them, and held.
     #[inline]
     pub(super) fn of(record: &'a mut Record, held: &mut Option<Box<Held>>) -> Self {
-        let Record { expires_at, changed, granted, is_lock, .. } = *record;
+        let Record { expires_at, changed, granted, lock_ttl, .. } = *record;
         let value = if Inline::of(&record.value).is_some() {
             Ok(Inline::of(&record.value).unwrap_or(Inline::NOTHING))
         } else {
             Err(held.get_or_insert_default().put(core::mem::take(&mut record.value)))
         };
-        Self { key: &[], expires_at, changed, granted, is_lock, value, size: 0 }
+        Self { key: &[], expires_at, changed, granted, lock_ttl, value, size: 0 }
     }
 
     /// Reads what begins here. None only where memory has failed. Inlined, for few callers need all of it.
@@ -129,6 +131,11 @@ impl<'a> Parts<'a> {
             Some(length)
         };
         let (key, value) = (length()?, length()?);
+        let mut lock_ttl = None;
+        if flags & IS_LOCK != 0 {
+            let (class, behind) = rest.split_first()?;
+            (lock_ttl, rest) = (TtlClass::from_byte(*class), behind);
+        }
         let changed = number(&mut rest)?;
         let granted = if flags & HAS_GRANTED == 0 { changed } else { number(&mut rest)? };
         let expires_at = if flags & HAS_DEADLINE == 0 { NEVER } else { number(&mut rest)? };
@@ -149,8 +156,8 @@ impl<'a> Parts<'a> {
         } else {
             return None;
         };
-        let (size, is_lock) = (bytes.len() - rest.len(), flags & IS_LOCK != 0);
-        Some(Self { key, expires_at, changed, granted, is_lock, value, size })
+        let size = bytes.len() - rest.len();
+        Some(Self { key, expires_at, changed, granted, lock_ttl, value, size })
     }
 
     /// Its flags, and the length of its value or the number of what is held.
@@ -166,7 +173,7 @@ impl<'a> Parts<'a> {
             Ok(Inline::Ints(_)) => IS_INTS,
             Err(_) => IS_HELD,
         };
-        let lock = if self.is_lock { IS_LOCK } else { 0 };
+        let lock = if self.lock_ttl.is_some() { IS_LOCK } else { 0 };
         let length = self.value.map_or_else(|number| number as usize, |value| value.bytes().len());
         (granted | deadline | form | lock, length)
     }
@@ -188,7 +195,10 @@ impl<'a> Parts<'a> {
     pub(super) fn write_over(&self, layout: Layout, bytes: &mut [u8]) {
         let value = self.value.unwrap_or(Inline::NOTHING).bytes();
         bytes[layout.size - value.len()..layout.size].copy_from_slice(value);
-        layout.write_facts((self.expires_at, self.changed, self.granted), bytes);
+        let facts = layout.write_facts((self.expires_at, self.changed, self.granted), bytes);
+        if let Some(class) = self.lock_ttl {
+            bytes[facts - 1] = class.byte();
+        }
     }
 
     /// Writes what stands in the heap of it, into a buffer of which nothing else is needed.
@@ -200,6 +210,9 @@ impl<'a> Parts<'a> {
         out.push(flags);
         put_length(out, self.key.len());
         put_length(out, length);
+        if let Some(class) = self.lock_ttl {
+            out.push(class.byte());
+        }
         out.extend_from_slice(&self.changed.to_le_bytes());
         if flags & HAS_GRANTED != 0 {
             out.extend_from_slice(&self.granted.to_le_bytes());

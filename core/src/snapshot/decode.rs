@@ -12,6 +12,7 @@ use crate::access::DATABASES;
 use crate::acl::Users;
 use crate::canary::{Canary, is_planted};
 use crate::deletions::Deletions;
+use crate::eviction::TtlClass;
 use crate::functions::Library;
 use crate::gateway::{Dropped, Gateway};
 use crate::hash::SLOTS;
@@ -255,6 +256,7 @@ fn check_head(head: &[u8]) -> Result<(), SnapshotError> {
 fn machine_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<(), SnapshotError> {
     machine.applied = body.u64()?;
     machine.stamp = Stamp { time: UnixMillis(body.u64()?), seed: body.u64()? };
+    machine.keyspace.accesses.tell_time(machine.stamp.time.0); // the keys count as last used then
     machine.cluster_id = body.number(16)?;
     let revision = body.u64()?;
     machine.keyspace.revision = if is_planted(Canary::SnapshotLacksTokens) { 0 } else { revision };
@@ -268,7 +270,7 @@ fn machine_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<()
 }
 
 fn settings_section(machine: &mut StateMachine, body: &Body<'_>) -> Result<(), SnapshotError> {
-    let mut settings = *machine.settings();
+    let mut settings = machine.settings().clone();
     if !settings.read(body.0) {
         return Err(SnapshotError::Damaged("a setting of unknown number"));
     }
@@ -448,14 +450,15 @@ fn slot_section(
             expires_at = NEVER;
         }
         let kind = body.number(1)? as u8;
-        let (is_lock, kind) = (kind & tag::LOCK != 0, kind & !tag::LOCK);
+        let class = if kind & tag::LOCK == 0 { 0 } else { body.number(1)? as u8 };
+        let (lock_ttl, kind) = (TtlClass::from_byte(class), kind & !tag::LOCK);
         let (key, length) = (body.number(4)? as usize, body.number(4)? as usize);
         let first = if tag::NUMBERED.contains(&kind) { body.u64()? as i64 } else { 0 };
         let mut value = Reading::new(kind, length, first)?;
         let key = body.take(key)?.to_vec();
         body.0 = value.feed(body.0)?;
         let value_to_come = Value::string(b"");
-        let record = Record { value: value_to_come, expires_at, changed, granted, is_lock };
+        let record = Record { value: value_to_come, expires_at, changed, granted, lock_ttl };
         let cut = CutItem { db, slot, key, record, value }.settle(items)?;
         if cut.is_some() {
             return Ok(cut);

@@ -10,6 +10,7 @@ use crate::access::DATABASES;
 use crate::canary::{Canary, is_planted};
 use crate::content::{Reached, read_piece};
 use crate::digest::deletion_term;
+use crate::eviction::TtlClass;
 use crate::hash::SLOTS;
 use crate::keyspace::{Database, Keyspace};
 use crate::machine::StateMachine;
@@ -298,6 +299,7 @@ fn put_head(body: &mut Vec<u8>, item: ItemRef<'_>) {
     let record = item.record;
     put(body, &[record.expires_at, record.changed, record.granted]);
     body.push(record.tag());
+    body.extend(record.lock_ttl.map(TtlClass::byte));
     let (length, first) = match record.value.content() {
         Content::Bytes(bytes) => (bytes.len(), None),
         content @ Content::Entries { first, .. } => (content.tree_size().0, first),

@@ -10,15 +10,15 @@
 //!               announced length u32 · announced address · joined bytes
 //!   3 script    body, of one that was loaded
 //!   4 database  db u8 · swapped at u64 · flushed at u64
-//!   5 slot      db u8 · slot u16 · deleted at u64 · (expires at u64 · changed u64 · granted u64 · type u8 · key length u32 ·
-//!               length u32 · [number of the first element, or of deadlines i64] · key · value)*
+//!   5 slot      db u8 · slot u16 · deleted at u64 · (expires at u64 · changed u64 · granted u64 · type u8 · [TTL class u8] ·
+//!               key length u32 · length u32 · [number of the first element, or of deadlines i64] · key · value)*
 //!   6 end       digest u128
 //!   7 more      bytes
 //!   8 subscription  kind u8 (0 channel, 1 pattern, 2 shard channel) · name length u32 · name · (node u64 · client u64)*
 //!   9 waiters   number of the next one u64
 //!  10 waiter    number u64 · node u64 · incarnation u64 · sequence u64 · client u64 · position u32 · deadline u64 · db u8 · keys · words,
 //!               both as count u32 · (length u32 · bytes)* · ACL user, none for `default`
-//!  11 settings  (number u8 · value u64)*  , numbered as in `settings::TABLE`
+//!  11 settings  (number u8 · value u64)*  , numbered as in `settings::TABLE`; `evict-protect-keys` has a pair for each 8 bytes
 //!  12 deletions  known from u64 · (name of the key u64 · its last change u64)*  , see `deletions`
 //!  13 script    body, of one that is there by EVAL alone; the one that was not run for longest comes first
 //!  14 users     as `acl::Users` writes them; missing where nobody has touched them
@@ -26,10 +26,10 @@
 //!  16 waiter    looks again at u64 · as of kind 10
 //! ```
 //!
-//! `type` says in which form a value is as well, and whether its key is a lock (`record::tag`). One that is a tree has `length` entries,
-//! each with its own length (7 bits a byte) in front, and a list says how its first element is numbered; any other has `length` bytes. A
-//! value longer than its section goes on in sections of kind 7 right behind, wherever it was cut. A slot may have several sections, in
-//! order; all sections of kind 4 come before the first of kind 5. So may a name have several of kind 8.
+//! `type` says in which form a value is as well, and whether its key is lock-like and so has a TTL class (`record::tag`).
+//! One that is a tree has `length` entries, each with its own length (7 bits a byte) in front, and a list says how its first element is
+//! numbered; any other has `length` bytes. A value longer than its section goes on in sections of kind 7 right behind, wherever it was cut.
+//! A slot may have several sections, in order; all sections of kind 4 come before the first of kind 5. A name may have several of kind 8.
 //!
 //! All integers are little-endian. Decoding trusts nothing, never panics, and never reserves more than the input holds.
 

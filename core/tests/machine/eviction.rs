@@ -12,21 +12,21 @@ use crate::world::{NODE, Words, World, words};
 const FULL: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 
 /// A world with these settings.
-fn with(settings: &str) -> World {
+pub fn with(settings: &str) -> World {
     let mut world = World::new();
     assert_eq!(world.say(&format!("CONFIG SET {settings}")), "Ok");
     world
 }
 
-fn choose(world: &World, bytes: u64, count: usize, seed: u64) -> Vec<Victim> {
+pub fn choose(world: &World, bytes: u64, count: usize, seed: u64) -> Vec<Victim> {
     world.machine.choose_victims(bytes, count, UnixMillis(world.now), seed)
 }
 
 /// Evicts until memory is below its limit, or nothing is left that may go; answers the keys.
-fn make_room(world: &mut World) -> Vec<String> {
+pub fn make_room(world: &mut World) -> Vec<String> {
     let mut gone = Vec::new();
     for seed in 0.. {
-        let limit = world.machine.memory_limit().expect("there is one");
+        let limit = world.machine.memory_limit().unwrap_or(u64::MAX);
         let excess = world.machine.used_bytes().saturating_sub(limit);
         let seed = seed ^ world.machine.revision() << 8;
         let victims = if excess > 0 { choose(world, excess, 64, seed) } else { Vec::new() };
@@ -94,7 +94,8 @@ fn locks_and_queues_stay() {
     let gone = |settings: &str| {
         let mut world = with(settings);
         fill(&mut world);
-        world.say("CONFIG SET maxmemory 1");
+        world.say("CONFIG SET maxmemory 200000");
+        world.say(&format!("RPUSH large {}", "x".repeat(200_000))); // it takes all memory, of which the locks need less than their share
         let restored = world.restored(1000);
         let kinds = |gone: Vec<String>| -> BTreeMap<String, usize> {
             let mut kinds = BTreeMap::new();
@@ -112,7 +113,7 @@ fn locks_and_queues_stay() {
     assert_eq!(gone("maxmemory-policy allkeys-lru"), ["hash 100", "lock 1", "text 100"]);
     assert_eq!(gone("maxmemory-policy volatile-ttl"), ["lock 1", "text 100"]);
     assert_eq!(gone("maxmemory-policy volatile-random evict-protect no"), ["lock 100", "text 100"]);
-    let all = gone("maxmemory-policy allkeys-lfu evict-protect no");
+    let all = gone("maxmemory-policy allkeys-lfu evict-protect no evict-protect-keys large");
     assert_eq!(all, ["hash 100", "list 100", "lock 100", "rank 100", "text 100"]);
 }
 
@@ -247,10 +248,15 @@ fn the_smallest_node_counts() {
     assert_eq!(world.machine.memory_limit(), None);
 }
 
-/// How keys were used shows where the policy needs it, and to nobody whose answer others would have to give as well.
+/// How keys were used shows under every policy, as in Redis, but not in a script that all replicas run.
 #[test]
 fn uses_are_shown() {
-    let mut world = with("maxmemory-policy allkeys-lru");
+    for policy in ["noeviction", "allkeys-lru", "allkeys-random", "volatile-ttl"] {
+        assert_uses_are_shown(with(&format!("maxmemory-policy {policy}")));
+    }
+}
+
+fn assert_uses_are_shown(mut world: World) {
     world.say("SET key 1");
     world.now += 10_000;
     world.say("SET other 1");
@@ -260,6 +266,10 @@ fn uses_are_shown() {
         ":0",
         "a script must be told the same everywhere"
     );
+    assert_eq!(world.exec(&[], &[(0, words("OBJECT IDLETIME key"))]), "[:10]");
+    let restored = world.restored(100);
+    assert_eq!(restored.read_at(world.now + 3000, "OBJECT IDLETIME key"), ":3");
+    world.say("CONFIG SET maxmemory-policy volatile-lru");
     world.read("TYPE key");
     assert_eq!(world.read("OBJECT IDLETIME key"), ":10", "its facts are not the key");
     world.read("GET key");
@@ -268,7 +278,25 @@ fn uses_are_shown() {
     world.say("CONFIG SET maxmemory-policy allkeys-lfu");
     assert_eq!(world.read("OBJECT FREQ key"), ":5");
     assert!(world.read("OBJECT IDLETIME key").contains("An LFU maxmemory policy is selected"));
+    assert_eq!(world.exec(&[], &[(0, words("OBJECT FREQ key"))]), "[:5]");
     assert_eq!(world.read("OBJECT FREQ missing"), "Nil");
+}
+
+/// Each command counts as one use of a key, and the command that creates the key as none, as in Redis.
+#[test]
+fn a_command_counts_once() {
+    let mut world = with("maxmemory-policy allkeys-lfu lfu-log-factor 0");
+    for line in
+        ["INCR k", "APPEND k v", "SET k v EX 99", "RPUSH k v", "ZINCRBY k 1 v", "XADD k * f v"]
+    {
+        world.say("DEL k");
+        for frequency in [":5", ":6"] {
+            world.say(line);
+            assert_eq!(world.read("OBJECT FREQ k"), frequency, "{line}");
+        }
+        world.script(&format!("{line};{line}"));
+        assert_eq!(world.read("OBJECT FREQ k"), ":8", "{line}");
+    }
 }
 
 /// A key that is restored goes on from how it was used where it comes from, by whatever the policy notes.
@@ -283,7 +311,7 @@ fn restored_keys_bring_their_use_along() {
     for (options, idle) in [
         ("IDLETIME 1001", ":1001"),
         ("FREQ 100", ":0"),
-        ("IDLETIME 9223372036854775807", ":17179869"),
+        ("IDLETIME 9223372036854775807", ":8589934"),
     ] {
         restore(&mut world, options);
         assert_eq!(world.read("OBJECT IDLETIME key"), idle, "{options}");

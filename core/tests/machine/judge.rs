@@ -42,7 +42,12 @@ pub const EXCEPTIONS: &[(&str, &str, Leeway, &str)] = &[
         Leeway::Form,
         "what is small is packed as in Redis 7.4, and SORT leaves it so; a string's form is that of its bytes",
     ),
-    ("OBJECT|IDLETIME", "", Leeway::Number, "there is no access time"),
+    (
+        "OBJECT|IDLETIME",
+        "",
+        Leeway::Number,
+        "Redis measures it by a clock of its own, in whole seconds",
+    ),
     ("OBJECT|REFCOUNT", "", Leeway::Number, "Redis shares small integers, and says so"),
     ("RANDOMKEY", "", Leeway::Chance, CHANCE),
     ("SCAN", "", Leeway::Order, SLOTS),

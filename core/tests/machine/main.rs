@@ -10,6 +10,7 @@ mod differential;
 mod engine;
 mod events;
 mod eviction;
+mod eviction_protection;
 mod judge;
 mod laws;
 mod memory;

@@ -133,7 +133,11 @@ impl Run<'_> {
         let ours = Answer::of(&self.twins.ask_in(db, &call.argv));
         let words: Vec<&[u8]> = call.argv.iter().map(Vec::as_slice).collect();
         let is_read = resolve(&words).is_ok_and(|spec| spec.reader(&words).is_some());
-        if is_read && !is_by_chance(call.spec.name) {
+        // Only one of the twins runs the reads in the log, so their idle times differ.
+        if is_read
+            && !is_by_chance(call.spec.name)
+            && !call.argv.iter().any(|word| word.eq_ignore_ascii_case(b"IDLETIME"))
+        {
             assert_eq!(self.twins.read(db, &call.argv), ours, "read and applied differ");
         }
         self.coverage.add(call, &ours);

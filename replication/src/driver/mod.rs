@@ -242,7 +242,7 @@ impl Driver {
             lease_reads: self.config.lease_reads,
             max_clock_jump: self.config.max_clock_jump,
             session_time: self.config.session_time,
-            settings: self.config.settings,
+            settings: self.config.settings.clone(),
             users: self.config.users.clone(),
             level: self.config.level,
             rejoins: open::known(&self.meta),

@@ -487,8 +487,14 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "evict-protect",
         Form::YesNo,
-        "whether locks (strings set with NX and a deadline in one command) are never evicted, and lists, sorted sets and streams only by a \
-         `volatile` policy. When nothing else is left, writes are refused",
+        "whether eviction spares lists, sorted sets and streams without a TTL, and strings set with NX and a TTL while they take a small \
+         share of memory (docs/eviction.md). When nothing else is left, writes are refused",
+        Effect::Shared,
+    ),
+    directive(
+        "evict-protect-keys",
+        Form::Words("pattern ..."),
+        "glob patterns for keys that are never evicted, whatever their type and `evict-protect`. A later value replaces the whole list",
         Effect::Shared,
     ),
     directive(

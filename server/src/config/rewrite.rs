@@ -81,13 +81,21 @@ impl Config {
 /// A directive as a line.
 fn shown(directive: &Directive, value: &str) -> String {
     let is_plain = directive.form.has_words() && !value.is_empty();
-    let value = if is_plain { value.to_owned() } else { quoted(value.as_bytes()) };
+    let words: Vec<&str> = if is_plain { value.split_whitespace().collect() } else { vec![value] };
+    let value = words.iter().map(|word| quoted(word.as_bytes())).collect::<Vec<_>>().join(" ");
     format!("{} {value}", directive.name)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A word of a list is quoted if the file could not be read otherwise.
+    #[test]
+    fn words_are_quoted() {
+        let directive = named("evict-protect-keys").expect("it is a setting");
+        assert_eq!(shown(directive, "a:* it's"), "evict-protect-keys a:* \"it's\"");
+    }
 
     /// Comments stay, each setting stands once, where it was, and what the file did not have comes behind it.
     #[test]

@@ -17,6 +17,16 @@ pub(super) struct Eviction {
     pub(super) evicted_keys: u64,
     /// Requests that were refused for it.
     pub(super) refused: u64,
+    /// Requests among those that were refused because only protected keys were left.
+    pub(super) refused_protected: u64,
+    /// Whether writes are refused for that reason now.
+    pub(super) is_full_of_protected_keys: bool,
+    /// Bytes of all lock-like keys.
+    pub(super) lock_like_bytes: u64,
+    /// Whether lock-like keys take too much memory for all of them to be protected.
+    pub(super) is_lock_protection_lifted: bool,
+    /// Lock-like keys that were evicted in spite of `evict-protect`.
+    pub(super) evicted_lock_like_keys: u64,
 }
 
 impl Eviction {
@@ -26,6 +36,8 @@ impl Eviction {
             let found = machine.settings().all().find(|(name, _)| *name == wanted);
             found.map(|(_, value)| value).unwrap_or_default()
         };
+        let lock_like_bytes = machine.lock_like_bytes();
+        let protected_bytes = machine.lock_like_bytes_protected();
         Self {
             maxmemory: setting("maxmemory").parse().unwrap_or(0),
             effective: machine.memory_limit().unwrap_or(0),
@@ -33,6 +45,11 @@ impl Eviction {
             protects: setting("evict-protect") == "yes",
             evicted_keys: statistics.evicted_keys,
             refused: statistics.refused_full + node.figures().refused_full,
+            refused_protected: statistics.refused_protected + node.figures().refused_protected,
+            is_full_of_protected_keys: machine.is_full_of_protected_keys(),
+            lock_like_bytes,
+            is_lock_protection_lifted: protected_bytes.is_some_and(|bytes| lock_like_bytes > bytes),
+            evicted_lock_like_keys: statistics.evicted_lock_like_keys,
         }
     }
 }

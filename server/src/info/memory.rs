@@ -120,6 +120,9 @@ pub(super) fn memory(asked: Asked<'_>, out: &mut Fields) {
     out.put("maxmemory_policy", eviction.policy);
     out.put("maxmemory_effective", eviction.effective);
     out.put("maxmemory_protected", eviction.protects);
+    out.put("evict_protection_lifted", eviction.is_lock_protection_lifted);
+    out.put("evict_protection_refusing", eviction.is_full_of_protected_keys);
+    out.put("used_memory_lock_like", eviction.lock_like_bytes);
     let ratio = Value::Float(memory.fragmentation(), 2);
     out.put("allocator_frag_ratio", ratio.clone());
     out.put("allocator_frag_bytes", memory.fragmented_bytes());

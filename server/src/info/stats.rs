@@ -32,6 +32,8 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     let eviction = Eviction::of(node);
     out.put("evicted_keys", eviction.evicted_keys);
     out.put("refused_out_of_memory", eviction.refused);
+    out.put("evicted_lock_like_keys", eviction.evicted_lock_like_keys);
+    out.put("refused_by_evict_protection", eviction.refused_protected);
     out.put("evicted_clients", figures.evicted_clients);
     zeros(out, &["total_eviction_exceeded_time", "current_eviction_exceeded_time"]);
     out.put("keyspace_hits", lookups.hits);

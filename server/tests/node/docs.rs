@@ -237,7 +237,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
 
 const ROUGHLY: &str = "`~` takes whole hundreds of entries off, whatever these take in memory";
 
-const USES: &str = "tells what the asked node knows of the key's uses";
+const USES: &str =
+    "counts all writes, but only the reads on the asked node; 0 in a script that may write";
 
 const EVENTS: &str = "knows events of this server (watching.md)";
 

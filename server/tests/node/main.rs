@@ -16,6 +16,7 @@ mod docs;
 mod dumps;
 mod durability;
 mod eviction;
+mod eviction_protection;
 mod golden;
 mod handshake;
 mod harness;

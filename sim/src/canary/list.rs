@@ -84,6 +84,8 @@ pub const ALL: &[Entry] = &[
     streams::GIVEN_STAYS_NEW,
     streams::ONE_READER_WOKEN,
     memory::LOCKS_EVICTED,
+    memory::PROTECTED_KEYS_EVICTED,
+    memory::EXPIRING_LISTS_KEPT,
     memory::CHANGED_EVICTED,
     memory::GROWTH_UNCHARGED,
     memory::BUDGET_OF_REPLICA,

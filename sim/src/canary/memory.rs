@@ -11,7 +11,25 @@ pub(super) const LOCKS_EVICTED: Entry = Entry::new(
     "a lock is evicted when memory is full",
     &["lock-exclusion", "lock-kept"],
 )
-.found_in("full-memory", 60);
+.found_in("full-cache", 60);
+
+/// A key is lost that the operator has protected by name.
+pub(super) const PROTECTED_KEYS_EVICTED: Entry = Entry::new(
+    "protected-keys-evicted",
+    Planted::Inside(Canary::ProtectedKeysEvicted),
+    "a key is evicted although it matches evict-protect-keys",
+    &["replies", "stale-read", "final-state"],
+)
+.found_in("full-cache", 20);
+
+/// The cache fills with keys that it cannot evict, and refuses writes.
+pub(super) const EXPIRING_LISTS_KEPT: Entry = Entry::new(
+    "expiring-lists-kept",
+    Planted::Inside(Canary::ExpiringListsKept),
+    "lists with a TTL are protected from eviction like queues",
+    &["replies", "durability", "honesty", "progress", "service"],
+)
+.found_in("full-cache", 20);
 
 /// A holder who has slept is not told from the present one.
 pub(super) const TOKENS_BEGIN_ANEW: Entry = Entry::new(

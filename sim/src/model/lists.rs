@@ -43,7 +43,8 @@ impl Model {
             self.make_ready(key);
         }
         let value = joined(list.iter().map(Vec::as_slice));
-        self.put(key, Some(Item { value, deadline: None }));
+        let deadline = self.items.get(key).and_then(|item| item.deadline);
+        self.put(key, Some(Item { value, deadline }));
     }
 
     fn push_element(&mut self, key: &[u8], element: &[u8], left: bool) -> usize {

@@ -27,6 +27,9 @@ mod waiting;
 pub use channels::ends_connection;
 pub use waiting::patience_ms;
 
+/// The prefix of the keys that `evict-protect-keys` names in the scenario `full-cache`.
+pub const PROTECTED_PREFIX: &[u8] = b"protected:";
+
 /// A key's life between two changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
@@ -286,12 +289,15 @@ impl Model {
         Ok(())
     }
 
-    /// Keys go that have not changed since they were chosen, which each one's revision says.
+    /// Keys go that have not changed since they were chosen, which each one's revision says. Named keys and queues without a TTL stay.
     fn evict(&mut self, pairs: &[Vec<u8>]) {
         let (pairs, _) = pairs.as_chunks::<2>();
         for [key, revision] in pairs {
             let revision = revision.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-            if !self.has_changed_since(key, revision) {
+            let is_lasting = self.items.get(key).is_some_and(|item| item.deadline.is_none());
+            let is_queue = key.starts_with(lists::PREFIX) && is_lasting;
+            let is_protected = is_queue || key.starts_with(PROTECTED_PREFIX);
+            if !is_protected && !self.has_changed_since(key, revision) {
                 self.delete(key);
             }
         }

@@ -1,4 +1,5 @@
-//! The faults of the swarm, in a cluster whose memory is always full: whatever is written, something else has to go. Locks stay.
+//! The faults of the swarm, in a cluster whose memory is always full: whatever is written, something else has to go. The lock stays: it
+//! exceeds the share of lock-like keys here, but `evict-protect-keys` names it.
 
 use super::swarm;
 use crate::plan::Plan;

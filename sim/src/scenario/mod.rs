@@ -23,6 +23,7 @@ mod figure_8;
 mod flapping_node;
 mod flushed_state;
 mod fsyncgate;
+mod full_cache;
 mod full_disk;
 mod full_memory;
 mod jobs;
@@ -120,6 +121,11 @@ pub const ALL: &[Scenario] = &[
         name: "full-memory",
         story: "the faults of the swarm, over keys that are evicted all the time; locks are not",
         plan: full_memory::plan,
+    },
+    Scenario {
+        name: "full-cache",
+        story: "the faults of the swarm, with a flood of lock-like cache entries and expiring lists beside a lock and a queue",
+        plan: full_cache::plan,
     },
     Scenario {
         name: "oversized",

@@ -2,12 +2,17 @@
 //! each must answer is known from the log alone (`model/reference.rs`).
 
 use steadfast_core::commands::resolve;
-use steadfast_generate::{Dice, Step, step};
+use steadfast_generate::{Call, Dice, Step, step};
 
 use crate::history::Request;
 use crate::value::Argv;
 
 use super::Work;
+
+/// The idle time depends on the reads that a node has served, so the log does not determine the reply.
+fn asks_for_idle_time(call: &Call) -> bool {
+    call.spec.name == "OBJECT|IDLETIME" || call.inner.as_deref().is_some_and(asks_for_idle_time)
+}
 
 impl Work {
     pub(super) async fn use_all_commands(&mut self) {
@@ -25,6 +30,9 @@ impl Work {
                 Step::Exec(_, calls) => calls,
                 Step::Advance(_) => continue, // time goes on by itself
             };
+            if calls.iter().any(asks_for_idle_time) {
+                continue;
+            }
             let calls: Vec<Argv> = calls.into_iter().map(|call| call.argv).collect();
             let is_queued = |call: &Argv| {
                 let words: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();

@@ -2,6 +2,7 @@
 //! themselves hold the nodes only to what needs no log: counters that end exactly, locks that two never hold.
 
 mod appends;
+pub mod cache;
 pub mod calls;
 mod copies;
 mod counters;
@@ -104,6 +105,8 @@ pub enum Kind {
     Fields,
     /// Requests that need more memory than a node has: `oversized.rs`.
     Oversized,
+    /// A cache that is always full: `cache.rs`.
+    Cache,
 }
 
 impl Kind {
@@ -262,6 +265,7 @@ impl Work {
             Kind::Copies => self.keep_copies().await,
             Kind::Drawn => self.use_all_commands().await,
             Kind::Oversized => self.send_oversized().await,
+            Kind::Cache => self.use_cache().await,
             Kind::Seekers => self.look_for_the_leader().await,
             Kind::Fences => self.fence().await,
             Kind::Jobs => self.work_on_jobs().await,

@@ -28,6 +28,7 @@ use crate::client::{Client, Notebook};
 use crate::draw::Draws;
 use crate::evidence::NodeObserver;
 use crate::happened::Happened;
+use crate::model::PROTECTED_PREFIX;
 use crate::plan::{ClockPlan, Head, Plan};
 use crate::ports::clock::{EPOCH_MS, SimClock};
 use crate::ports::disk::SharedPlatter;
@@ -37,7 +38,7 @@ use crate::ports::pause::Pausable;
 use crate::scenario::{NO_OPS, SWARM};
 use crate::trace::{Message, SharedTrace, What, Who, note};
 use crate::workload::calls::Attendant;
-use crate::workload::{Shared, Work};
+use crate::workload::{Kind, Shared, Work};
 
 /// The host of all clients: a host costs a turn of its own runtime in each millisecond, and all faults mean all clients.
 pub(super) const CLIENTS: &str = "clients";
@@ -192,10 +193,18 @@ fn config_of(id: u64, plan: &Plan) -> Config {
 
 /// What all nodes are set to from the beginning.
 fn shared_settings(head: &Head) -> BTreeMap<&'static str, String> {
-    let policies = ["allkeys-lru", "allkeys-lfu", "allkeys-random"];
+    let mut policies = vec!["allkeys-lru", "allkeys-lfu", "allkeys-random"];
+    let mut protected = "lock".to_owned();
+    if head.mix.kinds.contains(&Kind::Cache) {
+        policies.extend(["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"]);
+        protected = format!("{}*", String::from_utf8_lossy(PROTECTED_PREFIX));
+    }
     let policy = policies.get(head.seed as usize % policies.len()).copied().unwrap_or_default();
-    let settings =
-        [("maxmemory", head.maxmemory.to_string()), ("maxmemory-policy", policy.to_owned())];
+    let settings = [
+        ("maxmemory", head.maxmemory.to_string()),
+        ("maxmemory-policy", policy.to_owned()),
+        ("evict-protect-keys", protected),
+    ];
     if head.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() }
 }
 
