@@ -58,6 +58,7 @@ impl StateMachine {
                         let body = Body::Unblock { client: 0, how: Unblock::Gone };
                         let placeholder = Request {
                             by: None,
+                            password: None,
                             client: entry::NODE_ITSELF,
                             latest: self.stamp.time,
                             body,

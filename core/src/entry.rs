@@ -17,6 +17,7 @@
 //!   2 transaction  watch count u32 · watch* · call count u32 · call*
 //!   3 unblock      client u64 (of the same gateway) · how u8 (0 gone, 1 time-out, 2 error)
 //! request  = length u32 (of what follows) · 4 u8 · user length u32 · user · renamed length u32 · renamed · request of another kind
+//! request  = the same with 6 u8, and with the SHA-256 of a password (32 bytes) after `renamed`
 //! watch    = db u8 · present u8 · revision u64 · key length u32 · key
 //! call     = db u8 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
@@ -34,7 +35,7 @@ use crate::commands::Renamed;
 use crate::settings::Settings;
 use crate::stamp::{Stamp, UnixMillis};
 
-pub use requests::{push_transaction, push_transaction_from, raise_latest};
+pub use requests::{push_transaction, push_transaction_from, push_with_password, raise_latest};
 
 /// Version of the entry format.
 pub const ENTRY_VERSION: u8 = 1;
@@ -312,6 +313,8 @@ impl By<'_> {
 pub struct Request<'a> {
     /// On whose behalf.
     pub by: Option<By<'a>>,
+    /// The hash of a password that the user must still accept for the request to run.
+    pub password: Option<&'a [u8; 32]>,
     /// The client's id at its gateway.
     pub client: u64,
     /// Past this log time it is not executed.
@@ -616,9 +619,10 @@ impl<'a> Reader<'a> {
     #[allow(clippy::inline_always)] // measured: docs/performance.md
     fn request(&mut self, is_checked: bool) -> Result<Request<'a>, EntryError> {
         let mut body = Reader { rest: self.bytes()? };
-        let (mut kind, mut by) = (body.u8()?, None);
-        if kind == 4 {
+        let (mut kind, mut by, mut password) = (body.u8()?, None, None);
+        if kind == 4 || kind == 6 {
             by = Some(By { user: body.bytes()?, renamed: Renamed(body.bytes()?) });
+            password = body.password(kind)?;
             let own = Reader { rest: body.bytes()? };
             body.end()?;
             body = own;
@@ -641,7 +645,7 @@ impl<'a> Reader<'a> {
             other => return Err(EntryError::UnknownRequest(other)),
         };
         body.end()?;
-        Ok(Request { by, client, latest, body: what })
+        Ok(Request { by, password, client, latest, body: what })
     }
 
     /// The settings of a bootstrap, and its users.

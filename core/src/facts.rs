@@ -182,6 +182,9 @@ impl StateMachine {
             put(xxh3_128(&gateway.joined));
             put(u128::from(gateway.flags()));
             put(u128::from(gateway.room_bytes));
+            if !gateway.start_record.is_empty() {
+                put(xxh3_128(&gateway.start_record));
+            }
         }
         put(self.keyspace.waiters.digest());
         put(u128::from(self.keyspace.waiters.next_number()));

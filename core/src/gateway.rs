@@ -42,6 +42,8 @@ pub(crate) struct Gateway {
     pub(crate) announced: String,
     /// Bytes of data that its node can hold, as it last said; 0 if it never said.
     pub(crate) room_bytes: u64,
+    /// What its node was last started with (`start_config.rs`); empty if it has not said.
+    pub(crate) start_record: Vec<u8>,
     pub(crate) joined: Vec<u8>,
     /// Parts of that batch were dropped: nothing of it is executed.
     pub(crate) dropped: Option<Dropped>,
@@ -51,8 +53,16 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     pub(crate) fn new(state: GatewayState, announced: String) -> Self {
-        let joined = Vec::new();
-        Self { state, announced, room_bytes: 0, joined, dropped: None, is_away: false }
+        let (start_record, joined) = (Vec::new(), Vec::new());
+        Self {
+            state,
+            announced,
+            room_bytes: 0,
+            start_record,
+            joined,
+            dropped: None,
+            is_away: false,
+        }
     }
 
     /// The batch that ends with this parcel, empty while parts are missing. `fits` says whether there is memory for the parcel.

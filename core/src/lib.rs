@@ -29,6 +29,7 @@ pub mod scrub;
 pub mod settings;
 pub mod snapshot;
 pub mod stamp;
+pub mod start_config;
 pub mod telling;
 pub mod touched;
 pub mod words;

@@ -92,8 +92,12 @@ pub trait Sink {
     fn touched(&mut self, _by: Option<u64>, _touched: &Touched, _state: &StateMachine) {}
     /// A client of a wanted gateway was denied something at apply: its gateway has an ACL log.
     fn denied(&mut self, _denial: &Denial) {}
-    /// A user was changed, or is gone, and with it what its connections may do.
-    fn user_changed(&mut self, _changed: &Changed) {}
+    /// A user was changed or deleted by the entry with this stamp time.
+    fn user_changed(&mut self, _changed: &Changed, _time: UnixMillis) {}
+    /// A client of another gateway ran `CLIENT KILL USER` for this user.
+    fn user_disconnected(&mut self, _name: Vec<u8>) {}
+    /// A client of any gateway ran `ACL LOAD`.
+    fn acl_file_loaded(&mut self) {}
     /// The state machine passed parcel `sequence` of a wanted gateway incarnation (after the replies, if it
     /// ended a batch).
     fn passed(&mut self, sequence: u64);
@@ -369,9 +373,11 @@ impl StateMachine {
         if incarnation > known {
             self.keyspace.begin_anew(self.stamp.time);
             let state = GatewayState { incarnation, passed: 0 };
-            let room_bytes = self.gateways.get(&node).map_or(0, |gateway| gateway.room_bytes);
+            let old = self.gateways.remove(&node);
+            let (room_bytes, start_record) =
+                old.map(|old| (old.room_bytes, old.start_record)).unwrap_or_default();
             let gateway = Gateway::new(state, String::from(announced));
-            self.gateways.insert(node, Gateway { room_bytes, ..gateway });
+            self.gateways.insert(node, Gateway { room_bytes, start_record, ..gateway });
             self.weigh_gateways();
             self.forget_waiters(node, sink);
             if !is_planted(Canary::SubscriptionsOutlive) {

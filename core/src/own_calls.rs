@@ -1,10 +1,12 @@
 //! What only a gateway can have said in the log, in words that name no command of the core: clients say them to their gateway, which looks
 //! at them first (`server/src/settings.rs`, `permission.rs`, `blocking.rs`). CONFIG SET of what all nodes know, changes of ACL users, and
-//! CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT, MAKEROOM, USED and REMOVED,
-//! which no client sends.
+//! CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT, MAKEROOM, USED, REMOVED,
+//! CONFIGURE and `CLIENT KILL user`, which no client sends.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use crate::acl::{Asked, Attempt};
 use crate::admission::Aborted;
@@ -13,11 +15,13 @@ use crate::canary::{Canary, is_planted};
 use crate::commands::config::{self, ANNOUNCED, ROOM};
 use crate::commands::{Arity, CommandSpec, Docs, Flags, Group, Keys, acl};
 use crate::entry::Unblock;
+use crate::error::ReplyError;
 use crate::eviction::{EVICT, MAKE_ROOM, REMOVED, USED};
 use crate::machine::{Run, Sink, StateMachine};
 use crate::number::parse_int;
 use crate::reply::Reply;
 use crate::script::Surroundings;
+use crate::start_config::{CONFIGURE, StartConfig};
 use crate::waiters::Source;
 
 /// CLIENT UNBLOCK as ACL rules look at it: by the flags of its gateway's table.
@@ -39,11 +43,19 @@ pub(crate) struct Deferred {
     announced: Option<String>,
     /// Bytes of data that the gateway's node can hold.
     room_bytes: Option<u64>,
+    /// The values that the gateway's node was started with.
+    start_config: Option<Box<StartConfig>>,
+    /// Users whose connections the other gateways are to close.
+    disconnected: Vec<Vec<u8>>,
 }
 
 impl Deferred {
     pub(crate) fn is_empty(&self) -> bool {
-        self.unblocked.is_empty() && self.announced.is_none() && self.room_bytes.is_none()
+        self.unblocked.is_empty()
+            && self.announced.is_none()
+            && self.room_bytes.is_none()
+            && self.start_config.is_none()
+            && self.disconnected.is_empty()
     }
 
     pub(crate) fn clear(&mut self) {
@@ -79,6 +91,15 @@ impl StateMachine {
         if let [USED, pairs @ ..] = argv {
             return Ok(Some(self.hear_of_uses(db, pairs)));
         }
+        if let [CONFIGURE, arguments @ ..] = argv {
+            self.deferred.start_config = self.parse_start_config(arguments).map(Box::new);
+            let is_valid = self.deferred.start_config.is_some();
+            return Ok(Some(if is_valid { Reply::Ok } else { Reply::Error(ReplyError::SYNTAX) }));
+        }
+        if let [b"CLIENT", b"KILL", user] = argv {
+            self.deferred.disconnected.push(user.to_vec());
+            return Ok(Some(Reply::Ok));
+        }
         let Some(spec) = acl::resolve(argv).or_else(|| config::resolve(argv)) else {
             return Ok(None);
         };
@@ -100,6 +121,9 @@ impl StateMachine {
         });
         if set == Ok(Reply::Ok) && spec.name == "CONFIG|SET" {
             self.announce(argv);
+        }
+        if set == Ok(Reply::Ok) && spec.name == "ACL|LOAD" {
+            sink.acl_file_loaded();
         }
         Ok(Some(set.unwrap_or_else(Reply::Error)))
     }
@@ -142,7 +166,14 @@ impl StateMachine {
     /// Carries out the deferred effects of a request from `source` that has committed.
     #[cold]
     pub(crate) fn run_deferred(&mut self, source: Source, sink: &mut dyn Sink) {
-        let Deferred { unblocked, announced, room_bytes } = core::mem::take(&mut self.deferred);
+        let Deferred { unblocked, announced, room_bytes, start_config, disconnected } =
+            core::mem::take(&mut self.deferred);
+        if let Some(config) = start_config {
+            self.apply_start_config(source.node, *config, sink);
+        }
+        if !sink.wants(source.node, source.incarnation) {
+            disconnected.into_iter().for_each(|user| sink.user_disconnected(user));
+        }
         unblocked.into_iter().for_each(|(number, how)| self.end_waiter(number, how, sink));
         let Some(gateway) = self.gateways.get_mut(&source.node) else { return };
         if let Some(address) = announced {

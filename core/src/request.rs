@@ -35,6 +35,10 @@ impl StateMachine {
             mark::reached(Mark::TooLate);
             return Handled::Outcome(Outcome::TooLate);
         }
+        if self.has_revoked_password(request) {
+            let error = ReplyError::fixed("NOAUTH Authentication required.");
+            return Handled::Outcome(Outcome::Reply(Reply::Error(error)));
+        }
         self.statistics.requests += 1;
         let is_client = request.client != entry::NODE_ITSELF;
         let refusal = is_client.then(|| self.refusal_when_full(&request.body)).flatten();

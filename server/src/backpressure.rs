@@ -64,26 +64,33 @@ impl<C: Clock> Shell<C> {
         let deadline = self.activity.began + self.config.request_timeout();
         let latest = UnixMillis(0);
         let mut line = client.line.borrow_mut();
+        let session = client.session.borrow();
+        let password = session.credential.provisional(self.machine.last_stamp().time);
+        let password = password.filter(|_| !self.is_alone() && client.id != entry::NODE_ITSELF);
         let (batches, config) = (&mut self.batches, &self.config);
         let mut take_along = |ticket, read: &WaitingRead| {
             let argv = read.command.first();
             batches.push(deadline, (Rc::clone(client), ticket), |open| {
-                config.encode_as(open, &read.user, |open| {
-                    entry::push_command(open, client.id, latest, read.db as u8, &argv);
-                });
+                config.encode_as(
+                    open,
+                    &read.user,
+                    password.filter(|_| read.user == session.user),
+                    |open| {
+                        entry::push_command(open, client.id, latest, read.db as u8, &argv);
+                    },
+                );
             });
         };
         if !is_planted(Canary::WriteOvertakesRead) {
             line.batch_reads(&mut take_along);
         }
         let ticket = line.stand(place);
-        let session = client.session.borrow();
         if session.remembers_reads() {
             line.keep_reads(ticket);
         }
         let user = &session.user;
         batches.push(deadline, (Rc::clone(client), ticket), |open| {
-            config.encode_as(open, user, |open| encode(open, latest));
+            config.encode_as(open, user, password, |open| encode(open, latest));
         });
         self.wakes.flush.notify_one();
         self.activity.running = None; // its end is where it is applied

@@ -169,7 +169,7 @@ impl<C: Clock> Shell<C> {
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
         let flags = found.flags();
-        self.let_in(facts.authenticated, flags)?;
+        self.let_in(facts.served, facts.authenticated, flags)?;
         if self.closing {
             return Err(refusal::shutting_down());
         }

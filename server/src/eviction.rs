@@ -8,6 +8,7 @@ use steadfast_core::entry::{self, By};
 use steadfast_core::error::ReplyError;
 use steadfast_core::eviction::{MAKE_ROOM, REMOVED, Victim, words};
 use steadfast_core::mark::{self, Mark};
+use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::gateway::{Intake, Role};
 use steadfast_replication::ports::Clock;
 
@@ -113,7 +114,12 @@ impl<C: Clock> Shell<C> {
 
     /// Says something of this node itself in the log, at once. Answers the number of the parcel that ends with it.
     fn say(&mut self, db: u8, words: &[Vec<u8>]) -> u64 {
-        let (origin, latest) = (self.origin, self.latest());
+        self.say_until(self.latest(), db, words)
+    }
+
+    /// Proposes a request of this node that is applied only until the log time `latest`. Returns its last sequence number.
+    pub(crate) fn say_until(&mut self, latest: UnixMillis, db: u8, words: &[Vec<u8>]) -> u64 {
+        let origin = self.origin;
         let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let mut parcels = Vec::new();
         let last = self.batches.number_own(

@@ -20,6 +20,7 @@ use crate::client::Client;
 use crate::commands::NodeFacts;
 use crate::config::Config;
 use crate::figures::Figures;
+use crate::permission::Credential;
 use crate::process::Process;
 use crate::refusal;
 use crate::resp::Protocol;
@@ -43,6 +44,7 @@ pub(crate) struct Admission<'a> {
     /// The error of a node that does not know its ACL users yet.
     pub(crate) loading: Option<ReplyError>,
     pub(crate) wall_ms: u64,
+    pub(crate) log_time: UnixMillis,
 }
 
 impl Admission<'_> {
@@ -70,6 +72,7 @@ impl Admission<'_> {
         }
         let id = std::mem::replace(next_id, *next_id + 1);
         let client = new_client(self.budget, Session::new(id, ends, open, self.wall_ms), bytes);
+        client.session.borrow_mut().credential = Credential::anonymous(self.log_time);
         if let Some(refusal) = refusal {
             let mut line = client.line.borrow_mut();
             line.answer(Protocol::Resp2, &Reply::Error(refusal));
@@ -105,6 +108,7 @@ impl<C: Clock> Shell<C> {
             is_open: self.is_open(),
             loading: (!self.knows_users()).then(|| self.loading()),
             wall_ms: self.clock.wall_ms(),
+            log_time: self.log_time(),
         };
         let admitted = admission.admit(ends, &mut self.next_client);
         self.figures.connections_received += 1;
@@ -178,6 +182,10 @@ impl<C: Clock> NodeFacts for Shell<C> {
         Self::configure(self, config)
     }
 
+    fn note_file_saved(&mut self) {
+        self.note_files_synchronized();
+    }
+
     fn machine(&self) -> &StateMachine {
         &self.machine
     }
@@ -199,7 +207,7 @@ impl<C: Clock> NodeFacts for Shell<C> {
     }
 
     fn is_serving(&self) -> bool {
-        self.serving && self.importer.is_none()
+        self.knows_users()
     }
 
     fn has_lease(&self) -> bool {

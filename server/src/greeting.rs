@@ -49,7 +49,10 @@ fn to_mind(config: &Config) -> Vec<String> {
     let is_own = |(host, _): (&str, bool)| {
         host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
     };
-    if config.requirepass.is_empty() && !config.hosts().all(is_own) {
+    if config.is_requirepass_overridden() {
+        lines.push("requirepass is ignored, as in Redis: the ACL file or a `user default` line sets the passwords of that user".to_owned());
+    }
+    if config.users.is_default_open() && !config.hosts().all(is_own) {
         lines.push(if config.protected_mode {
             "there is no password, so clients on other machines are refused: set one (--requirepass, or REDIS_PASSWORD in its environment), \
              or say --protected-mode no"

@@ -63,6 +63,7 @@ mod script_reads;
 mod settings;
 mod shell;
 mod snapshots;
+mod startup;
 mod tracking;
 mod turns;
 mod watching;

@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use steadfast_server::adapters::{
     ApplyTracker, ClientNet, Credentials, FileDisk, PeerNet, PidFile, SpillingAllocator,
-    SystemClock, SystemProcess, draw_entropy, fit_open_files, learn_memory_limit, set_up_allocator,
-    stop_signal,
+    SystemClock, SystemProcess, draw_entropy, fit_open_files, learn_memory_limit,
+    make_directory_private, set_process_title, set_up_allocator, stop_signal,
 };
 use steadfast_server::cli::{Command, CommandLine, server_options, server_version};
 use steadfast_server::config::{Config, LogFormat, Started};
@@ -27,7 +27,11 @@ const _: () = assert!(
 static ALLOCATOR: SpillingAllocator = SpillingAllocator::new();
 
 fn main() -> ExitCode {
-    match CommandLine::of(std::env::args_os()).command {
+    let command = CommandLine::of(std::env::args_os()).command;
+    if !matches!(command, Command::Server(_) | Command::Container(_)) && has_password_argument() {
+        let _ = set_process_title("(arguments hidden)"); // a warning would change the output that scripts read
+    }
+    match command {
         Command::Cli(args) => client_tool::run(&args.words),
         Command::Check { dir } => check_tool::run(&dir),
         Command::Inspect(what) => inspect_tool::run(&what),
@@ -49,6 +53,29 @@ fn main() -> ExitCode {
         Command::Server(args) => serve(&args.words),
         Command::Completions { shell } => print(&CommandLine::completions(shell)),
         Command::Man { command } => print(&CommandLine::manual(command)),
+    }
+}
+
+/// Whether the command line of a tool holds a password, as an option or in a URI.
+fn has_password_argument() -> bool {
+    std::env::args_os().skip(1).any(|word| {
+        let word = word.to_string_lossy();
+        let is_option = ["-a", "--pass", "--from-pass"].iter().any(|name| word.starts_with(name));
+        is_option || word.contains("://") && word.contains('@')
+    })
+}
+
+/// Replaces the arguments of a server with its address, as Redis does.
+fn hide_arguments(config: &Config) {
+    let host = config.bind.split_ascii_whitespace().next().unwrap_or("*");
+    let title = match (config.port, config.tls.port) {
+        (0, 0) => format!("unixsocket:{}", config.unixsocket),
+        (0, port) | (port, _) => format!("{host}:{port}"),
+    };
+    if let Err(error) = set_process_title(&title) {
+        tracing::info!(
+            "cannot hide the command line from other users of this machine: {error}. Pass passwords in a file or in REDIS_PASSWORD"
+        );
     }
 }
 
@@ -96,11 +123,13 @@ fn serve(words: &[String]) -> ExitCode {
 }
 
 fn start(mut config: Config) -> Result<(), String> {
+    hide_arguments(&config);
     set_up_allocator();
     fit_open_files(&mut config);
     learn_memory_limit(&mut config);
     let credentials = Credentials::new(&config.tls)?;
     let disk = FileDisk::open(&config.dir)?;
+    make_directory_private(config.dir.as_ref(), config.unixsocket.as_ref());
     limit_allocator(&config, config.dir.as_ref());
     let predecessor = migration::predecessor(&config, &disk)?;
     let questions = metrics::open(&config)?;

@@ -1,18 +1,18 @@
 //! What this node's clients may do: they are asked before a command is taken on, and again when it runs later. Who they are is their
-//! session's business; what that allows is part of the state (`core/src/acl`). Beside it stands `requirepass`, a setting of the node, as a
-//! further password of the user `default`.
+//! session's business; what that allows is part of the state (`core/src/acl`), and so is `requirepass`.
 
-use std::borrow::Cow;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
 use steadfast_core::acl::{
-    Asked, Changed, Context, DEFAULT, Denial, Denied, User, Users, hash_of_password,
+    Asked, Changed, Context, DEFAULT, Denial, Denied, PasswordHash, User, Users,
 };
 use steadfast_core::commands::{Flags, Renamed};
 use steadfast_core::entry::{self, By};
 use steadfast_core::error::ReplyError;
+use steadfast_core::machine::StateMachine;
 use steadfast_core::pubsub::{Kind, Subscriber};
+use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::ports::Clock;
 
 use crate::acl_log::{AclLog, Reason, Refused};
@@ -39,46 +39,88 @@ const NAME_BYTES_LOGGED: usize = 128;
 /// The name of an ACL user; none stands for `default`.
 pub(crate) type UserName = Option<Rc<[u8]>>;
 
-/// A user as this node knows it: `default` has the password of `requirepass` here.
-pub(crate) fn user_here<'a>(
-    config: &Config,
-    users: &'a Users,
-    name: &[u8],
-) -> Option<Cow<'a, User>> {
-    let user = users.get(name)?;
-    if name != DEFAULT || config.requirepass.is_empty() {
-        return Some(Cow::Borrowed(user));
-    }
-    let hash = hash_of_password(config.requirepass.reveal().as_bytes());
-    Some(Cow::Owned(User::clone(user).with_password(hash)))
+/// The password with which a client logged in, and when.
+///
+/// A node checks a password against the users that it has applied, and may lag behind a revocation that another node has acknowledged.
+/// So a login is provisional until the node has applied an entry that is no older than the login. Until then the client's requests
+/// carry the password for apply to check, and a revocation with an earlier stamp closes the connection.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Credential {
+    /// The hash of the password. All zeroes if the client needed none.
+    password: PasswordHash,
+    /// The log time of the login.
+    time: UnixMillis,
 }
 
-/// Appends a request on behalf of a user, and with the names that commands have here.
-fn encode_by(
-    batch: &mut Vec<u8>,
-    user: Option<&[u8]>,
-    renamed: &[u8],
-    encode: impl FnOnce(&mut Vec<u8>),
-) {
-    if user.is_none() && renamed.is_empty() {
-        return encode(batch);
+impl Credential {
+    /// A login with a password.
+    pub(crate) const fn new(password: PasswordHash, time: UnixMillis) -> Self {
+        Self { password, time }
     }
-    let by = By { user: user.unwrap_or(DEFAULT), renamed: Renamed(renamed) };
-    entry::push_by(batch, by, encode);
+
+    /// A login that needed no password.
+    pub(crate) const fn anonymous(time: UnixMillis) -> Self {
+        Self::new([0; 32], time)
+    }
+
+    /// The password, if the login is still provisional on a node whose last applied entry has this stamp time.
+    pub(crate) fn provisional(&self, applied: UnixMillis) -> Option<&PasswordHash> {
+        (applied < self.time).then_some(&self.password)
+    }
+
+    /// Whether the login would have failed if the node had already applied a change that made `user` at log time `changed`.
+    fn was_revoked(&self, user: &User, changed: UnixMillis) -> bool {
+        changed < self.time && !user.accepts(&self.password)
+    }
+}
+
+/// What applied entries have done to users, and so to their connections.
+#[derive(Debug, Default)]
+pub(crate) struct UserEvents {
+    /// Changed users, each with the log time of the change.
+    pub(crate) changed: Vec<(Changed, UnixMillis)>,
+    /// Users that `CLIENT KILL USER` named at another node.
+    pub(crate) disconnected: Vec<Vec<u8>>,
+    /// Whether any node ran `ACL LOAD`.
+    pub(crate) is_file_loaded: bool,
+}
+
+impl UserEvents {
+    /// The changes that an installed snapshot brings. It does not say when they happened, so each gets the earliest possible time.
+    pub(crate) fn between(before: &StateMachine, now: &StateMachine) -> Self {
+        let changed = now.users().changes_since(before.users()).into_iter();
+        let changed = changed.map(|changed| (changed, before.last_stamp().time)).collect();
+        Self { changed, ..Self::default() }
+    }
 }
 
 impl Config {
-    /// Appends a request to a batch as the user says it.
+    /// Appends a request to a batch as the user says it. With a `password`, the request runs only if the user still accepts it.
     pub(crate) fn encode_as(
         &self,
         batch: &mut Vec<u8>,
         user: &UserName,
+        password: Option<&PasswordHash>,
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
-        if user.as_deref() == Some(By::NODE_ITSELF.user) {
-            return entry::push_by(batch, By::NODE_ITSELF, encode);
+        match password {
+            Some(password) => entry::push_with_password(batch, self.by(user), password, encode),
+            None if user.is_none() && self.renamed.is_empty() => encode(batch),
+            None => entry::push_by(batch, self.by(user), encode),
         }
-        encode_by(batch, user.as_deref(), &self.renamed, encode);
+    }
+
+    /// Whether a client that has not authenticated may count as `default`. Until the node serves, `users` may be outdated, so its flags
+    /// and files must not ask for a password either.
+    pub(crate) const fn seems_open(&self, users: &Users, is_serving: bool) -> bool {
+        users.is_default_open() && (is_serving || self.users.is_default_open())
+    }
+
+    /// Whether `default` is certain to accept a password once this node serves. Otherwise another node may have revoked it.
+    pub(crate) fn will_accept(&self, password: &PasswordHash) -> bool {
+        let default = self.users.default_user();
+        let is_forced = self.members.is_empty() || self.reapply_config;
+        is_forced && default.is_on() && default.has_password(password)
     }
 
     /// The user and the renamed commands that apply to the calls of a script that `user` runs on this node.
@@ -101,19 +143,14 @@ impl Config {
 }
 
 impl<C: Clock> Shell<C> {
-    /// Whether everybody is `default` who connects, and may say so at once.
-    pub(crate) fn is_open(&self) -> bool {
-        self.config.requirepass.is_empty() && self.machine.users().is_default_open()
+    /// Whether every new connection is `default` without a password, as far as this node knows.
+    pub(crate) const fn is_open(&self) -> bool {
+        self.config.seems_open(self.machine.users(), self.knows_users())
     }
 
-    /// Whether it is known who the users are. While the log is read they are what they once were, and those of a new node are nobody's.
+    /// Whether it is known who the users are. Until the start has ended they are what they once were.
     pub(crate) const fn knows_users(&self) -> bool {
-        self.serving
-    }
-
-    /// The same, as long as that is not known: nothing that this node was told, and has read until now, says otherwise.
-    fn seems_open(&self) -> bool {
-        self.is_open() && self.config.users.as_ref().is_none_or(Users::is_default_open)
+        self.serving && self.importer.is_none()
     }
 
     /// Whether the client must still authenticate.
@@ -137,15 +174,21 @@ impl<C: Clock> Shell<C> {
     ///
     /// # Errors
     /// It has to authenticate, or to wait until it is known whether it has to.
-    pub(crate) fn let_in(&self, is_authenticated: bool, flags: Flags) -> Result<(), ReplyError> {
-        let has_own = !self.config.requirepass.is_empty();
+    pub(crate) fn let_in(
+        &self,
+        is_served: bool,
+        is_authenticated: bool,
+        flags: Flags,
+    ) -> Result<(), ReplyError> {
         match () {
             () if flags.has(Flags::NO_AUTH) => Ok(()),
-            () if self.knows_users() && (is_authenticated || self.is_open()) => Ok(()),
-            () if self.knows_users() || has_own && !is_authenticated => Err(refusal::no_auth()),
+            () if is_served && (is_authenticated || self.is_open()) => Ok(()),
+            () if is_served || !is_authenticated && !self.config.users.is_default_open() => {
+                Err(refusal::no_auth())
+            }
             // What administrators do takes a permission, and nobody knows yet who has it.
             () if flags.has(Flags::ADMIN) => Err(self.loading()),
-            () if is_authenticated || self.seems_open() => Ok(()),
+            () if is_authenticated || self.is_open() => Ok(()),
             () => Err(self.loading()),
         }
     }
@@ -159,17 +202,18 @@ impl<C: Clock> Shell<C> {
         self.config.real_name(name)
     }
 
-    /// It is known now who the users are: those who came before are greeted as all others. Who has said this node's own password is
-    /// `default`, and goes if that one may not log in.
+    /// Treats the connections that were accepted during the start as new ones, now that the users are known. A client that has logged in
+    /// stays, because only a password that the start was certain to apply was accepted.
     pub(crate) fn greet_early(&self) {
-        let is_open = self.is_open();
-        let is_on = self.machine.users().get(DEFAULT).is_some_and(|user| user.is_on());
+        if !self.is_open() {
+            return;
+        }
         for client in self.clients.values().filter(|client| client.id != entry::NODE_ITSELF) {
-            let is_in = client.session.borrow().authenticated;
-            if is_in && !is_on {
+            let is_local = client.session.borrow().ends.client.is_local();
+            if self.config.protected_mode && !is_local {
                 expel(client);
             } else {
-                client.session.borrow_mut().authenticated = is_in || is_open;
+                client.session.borrow_mut().authenticated = true;
             }
         }
     }
@@ -272,25 +316,34 @@ impl<C: Clock> Shell<C> {
         }
     }
 
-    /// Users have changed: the connections of those that are gone end, and of those that listen to what they may not hear any more.
-    pub(crate) fn follow_users(&self, all: &[Changed]) {
-        for Changed { name, before, now } in all {
+    /// Closes the connections of deleted and killed users, of logins that a change has overtaken, and of subscribers that lost a channel.
+    pub(crate) fn follow_users(&mut self, events: &UserEvents) {
+        if !self.knows_users() {
+            return; // these entries are older than any login
+        }
+        for (Changed { name, before, now }, time) in &events.changed {
             let is_narrower = now.as_ref().zip(before.as_ref());
             let is_narrower = is_narrower.is_some_and(|(now, before)| now.hears_less_than(before));
-            if now.is_some() && !is_narrower {
-                continue;
-            }
-            for client in self.clients.values() {
+            let may_stay = |client: &Client, now: &User| {
                 let session = client.session.borrow();
-                if session.user.as_deref().unwrap_or(DEFAULT) != &**name {
-                    continue;
-                }
-                drop(session);
-                if now.as_ref().is_none_or(|now| !self.may_listen(client, now)) {
-                    expel(client);
-                }
-            }
+                let was_revoked =
+                    session.authenticated && session.credential.was_revoked(now, *time);
+                !was_revoked && (!is_narrower || self.may_listen(client, now))
+            };
+            let must_go = |client: &&Client| now.as_ref().is_none_or(|now| !may_stay(client, now));
+            self.clients_of(name).filter(must_go).for_each(expel);
         }
+        events.disconnected.iter().flat_map(|name| self.clients_of(name)).for_each(expel);
+        if events.is_file_loaded {
+            self.note_files_synchronized();
+        }
+    }
+
+    fn clients_of<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a Client> {
+        let clients = self.clients.values().map(|client| &**client);
+        clients.filter(move |client| {
+            client.session.borrow().user.as_deref().unwrap_or(DEFAULT) == name
+        })
     }
 
     fn may_listen(&self, client: &Client, user: &User) -> bool {

@@ -13,6 +13,7 @@ use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::mark::{self, Mark};
 use steadfast_core::pubsub::Subscriber;
 use steadfast_core::reply::Reply;
+use steadfast_core::stamp::UnixMillis;
 use steadfast_core::telling::Ran;
 use steadfast_core::touched::Touched;
 use steadfast_replication::ports::Clock;
@@ -23,6 +24,7 @@ use crate::blocking::{ENDS_WAITING, Waiting, begin_to_wait, end_waiting};
 use crate::budget::Budget;
 use crate::client::Client;
 use crate::output_limit::OutputLimits;
+use crate::permission::UserEvents;
 use crate::refusal;
 use crate::run::Observer;
 use crate::shell::{Executed, Owner, fill};
@@ -67,7 +69,7 @@ pub(crate) struct Replies<'a, C> {
     /// The entry that is being applied.
     pub(crate) index: u64,
     pub(crate) denials: Vec<Denial>,
-    pub(crate) changed: Vec<Changed>,
+    pub(crate) users: UserEvents,
     pub(crate) tracking: &'a mut Tracking,
     pub(crate) budget: &'a Budget,
     /// What the client of the request that runs is told behind its reply, of copies that are old.
@@ -228,8 +230,16 @@ impl<C: Clock> Sink for Replies<'_, C> {
         self.denials.push(denial.clone());
     }
 
-    fn user_changed(&mut self, changed: &Changed) {
-        self.changed.push(changed.clone());
+    fn user_changed(&mut self, changed: &Changed, time: UnixMillis) {
+        self.users.changed.push((changed.clone(), time));
+    }
+
+    fn user_disconnected(&mut self, name: Vec<u8>) {
+        self.users.disconnected.push(name);
+    }
+
+    fn acl_file_loaded(&mut self) {
+        self.users.is_file_loaded = true;
     }
 
     fn passed(&mut self, sequence: u64) {

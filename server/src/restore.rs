@@ -12,6 +12,7 @@ use steadfast_replication::ports::Clock;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 
+use crate::permission::UserEvents;
 use crate::reclaim::KEYS_AT_ONCE;
 use crate::refusal;
 use crate::shell::{SharedShell, Shell, fill};
@@ -150,7 +151,7 @@ impl<C: Clock> Shell<C> {
         }
         let before = std::mem::replace(&mut self.machine, machine);
         self.replay_work.reset();
-        self.follow_users(&self.machine.users().changes_since(before.users()));
+        self.follow_users(&UserEvents::between(&before, &self.machine));
         self.close_subscribers(&before); // what was published meanwhile never comes by here
         self.outdate_copies();
         self.machine.bury(before);

@@ -139,7 +139,7 @@ impl<C: Clock> Shell<C> {
         let deadline = self.deadline();
         client.line.borrow_mut().batch_head_read(|ticket, read| {
             self.batches.push(deadline, (Rc::clone(client), ticket), |open| {
-                self.config.encode_as(open, &read.user, |open| {
+                self.config.encode_as(open, &read.user, None, |open| {
                     let argv = read.command.first();
                     entry::push_command(open, client.id, UnixMillis(0), read.db as u8, &argv);
                 });

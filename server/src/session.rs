@@ -11,8 +11,10 @@ use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::entry::Watched;
 use steadfast_core::pubsub::Counts;
 use steadfast_core::reply::Reply;
+use steadfast_core::stamp::UnixMillis;
 
 use crate::packed::PackedCommands;
+use crate::permission::Credential;
 use crate::pubsub::Events;
 use crate::refusal;
 use crate::resp::Protocol;
@@ -166,6 +168,8 @@ pub struct Session {
     pub authenticated: bool,
     /// Its ACL user; none for `default`.
     pub user: Option<Rc<[u8]>>,
+    /// How it logged in.
+    pub(crate) credential: Credential,
     /// CLIENT CONSISTENCY.
     pub consistency: Consistency,
     /// CLIENT REPLY.
@@ -261,6 +265,7 @@ impl Session {
             protocol: Protocol::Resp2,
             authenticated,
             user: None,
+            credential: Credential::default(),
             consistency: Consistency::Linearizable,
             silence: Silence::None,
             name: Vec::new(),
@@ -401,10 +406,11 @@ impl Session {
     }
 
     /// RESET: as if newly connected.
-    pub fn reset(&mut self, authenticated: bool) {
+    pub fn reset(&mut self, authenticated: bool, now: UnixMillis) {
         let new = Self::new(self.id, self.ends.clone(), authenticated, self.created_ms);
         let old = std::mem::replace(self, new);
         (self.library, self.library_version) = (old.library, old.library_version);
+        self.credential = Credential::anonymous(now);
     }
 
     fn flags(&self, subscribed: bool) -> String {

@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use steadfast_core::acl::{Part, Users};
 use steadfast_core::commands::wrong_arity;
 use steadfast_core::entry;
 use steadfast_core::error::ReplyError;
@@ -12,7 +13,9 @@ use steadfast_core::settings::{self, Settings};
 use steadfast_replication::ports::Clock;
 
 use crate::client::{Client, ExecPlan, Place, Planned};
+use crate::commands::killed_user;
 use crate::config::Config;
+use crate::config::users::UNKNOWN_PASSWORD;
 use crate::resp::Protocol;
 use crate::shell::Shell;
 
@@ -33,17 +36,26 @@ pub(crate) fn asked(
         return Err(wrong_arity("config|set"));
     }
     let (before, mut config, mut shared) = (config.announced(), config.clone(), head.to_vec());
+    let (requirepass, mut password) = (Part::DefaultPasswords.name().as_bytes(), Vec::new());
     for (at, [name, value]) in pairs.iter().enumerate() {
         if pairs.iter().take(at).any(|[earlier, _]| earlier.eq_ignore_ascii_case(name)) {
             return Err(settings::refusal(&String::from_utf8_lossy(name), "duplicate parameter"));
         }
         match Settings::default().set(name, value) {
-            None => config.set(name, value)?,
+            None if !name.eq_ignore_ascii_case(requirepass) => config.set(name, value)?,
+            None if *value == UNKNOWN_PASSWORD.as_bytes() => {}
+            None => {
+                config.set(name, value)?;
+                Users::of_password(value).write(&mut password);
+            }
             Some(outcome) => {
                 outcome?;
                 shared.extend([*name, *value]);
             }
         }
+    }
+    if !password.is_empty() {
+        shared.extend([requirepass, &password]);
     }
     let announced = config.announced();
     if announced != before {
@@ -55,7 +67,8 @@ pub(crate) fn asked(
 }
 
 impl<C: Clock> Shell<C> {
-    /// What a command of this node has to say in the log: CONFIG SET does, of settings that all nodes share, unless it is refused here.
+    /// What a command of this node has to say in the log: CONFIG SET does, of settings that all nodes share, unless it is refused here, and
+    /// so does CLIENT KILL of a user in a cluster.
     /// `config` is what those before it in a transaction will have made of this node's settings, if they change any.
     ///
     /// # Errors
@@ -65,6 +78,11 @@ impl<C: Clock> Shell<C> {
         config: &mut Option<Config>,
         argv: &[&[u8]],
     ) -> Result<Option<Words>, ReplyError> {
+        if let Some(user) = killed_user(self.machine.users(), argv).filter(|_| !self.is_alone()) {
+            self.check_state_health()?;
+            self.admit_write("CLIENT|KILL")?;
+            return Ok(Some(vec![b"CLIENT".to_vec(), b"KILL".to_vec(), user]));
+        }
         let is_set = matches!(argv, [name, sub, ..]
             if name.eq_ignore_ascii_case(b"CONFIG") && sub.eq_ignore_ascii_case(b"SET"));
         let before = config.as_ref().unwrap_or(&self.config);

@@ -39,6 +39,7 @@ use crate::listeners::ReadsTls;
 use crate::logs;
 use crate::lookahead::Lookahead;
 use crate::pause::Pause;
+use crate::permission::UserEvents;
 use crate::process::Process;
 use crate::reads::Rounds;
 use crate::refusal;
@@ -47,6 +48,7 @@ use crate::replies::Replies;
 use crate::restore::Restore;
 use crate::run::Observer;
 use crate::session::Consistency;
+use crate::startup::Startup;
 use crate::surroundings::{LuaSurroundings, contain_read};
 use crate::tracking::{Own, Tracking};
 use crate::wishes::Wishes;
@@ -119,8 +121,9 @@ pub(crate) struct Shell<C> {
     executed: Vec<Executed>,
     /// Applied index at which a tick was last asked for.
     pub(crate) tick_asked_at: Option<u64>,
-    /// Whether this incarnation is registered in the state: from then on clients are served.
+    /// Whether this incarnation has registered and has applied its flags and files (`startup.rs`), or serves the importer.
     pub(crate) serving: bool,
+    pub(crate) startup: Startup,
     /// Whether clients may see the state (`divergence.rs`).
     pub(crate) state_health: StateHealth,
     /// The client that brings in what was here before this node (`migration/first_start.rs`): nobody else is served until it is done.
@@ -213,6 +216,7 @@ impl<C: Clock> Shell<C> {
             executed: Vec::new(),
             tick_asked_at: None,
             serving: false,
+            startup: Startup::default(),
             state_health: StateHealth::Healthy,
             importer: None,
             closing: false,
@@ -572,7 +576,7 @@ impl<C: Clock> Shell<C> {
             is_transaction: false,
             index: 0,
             denials: Vec::new(),
-            changed: Vec::new(),
+            users: UserEvents::default(),
             tracking: &mut self.tracking,
             budget: &self.budget,
             own: Own::default(),
@@ -606,10 +610,10 @@ impl<C: Clock> Shell<C> {
                 checkpoints.push(Checkpoint { index: entry.index, digest: self.machine.digest() });
             }
         }
-        let (denials, changed) = (replies.denials, replies.changed);
+        let (denials, users) = (replies.denials, replies.users);
         self.end_busy();
         self.note_denials(denials);
-        self.follow_users(&changed);
+        self.follow_users(&users);
         self.broadcast_changes();
         checkpoints.into_iter().for_each(|own| self.send(Intake::Checkpoint(own)));
     }
@@ -620,18 +624,9 @@ impl<C: Clock> Shell<C> {
         let index = self.machine.applied_index();
         let own = self.machine.gateway(self.origin.node);
         let own = own.filter(|gateway| gateway.incarnation == self.origin.incarnation);
-        // A diverged node refuses commands on its data, but must accept the RAFT commands that let its repair go on.
-        if own.is_some() && !self.serving {
-            self.serving = true;
-            self.observer.serving();
-            self.greet_early();
-            let differing = self.config.differing(self.machine.settings());
-            let users = self.config.differing_users(self.machine.users());
-            differing.iter().chain(&users).for_each(|text| tracing::warn!("{text}"));
-            tracing::info!("Ready to accept connections tcp"); // Redis's words: scripts wait for them
-        }
         let passed = own.map_or(0, |gateway| gateway.passed);
         self.send(Intake::Applied { index, passed, registered: own.is_some() });
+        self.advance_startup();
 
         for Executed { owner: (client, ticket), plan, applied, index } in
             std::mem::take(&mut self.executed)

@@ -149,6 +149,16 @@ impl Keyspace {
 }
 
 impl StateMachine {
+    /// Whether a request carries a password that its user does not accept. Its gateway has checked the password, but may not have
+    /// applied the entry that revoked it.
+    #[inline]
+    pub(crate) fn has_revoked_password(&self, request: &Request<'_>) -> bool {
+        request.password.is_some_and(|password| {
+            let user = self.users().get(request.by.map_or(DEFAULT, |by| by.user));
+            !user.is_some_and(|user| user.accepts(password))
+        })
+    }
+
     /// Tells gateways what the last request was denied, and which users it has changed.
     pub(crate) fn tell_of_users(&mut self, sink: &mut dyn Sink) {
         for denial in core::mem::take(&mut self.keyspace.acl.denials) {
@@ -159,7 +169,7 @@ impl StateMachine {
             }
         }
         for changed in core::mem::take(&mut self.keyspace.acl.changed) {
-            sink.user_changed(&changed);
+            sink.user_changed(&changed, self.stamp.time);
         }
     }
 }

@@ -5,6 +5,7 @@
 mod check;
 mod guard;
 mod names;
+mod part;
 mod selector;
 mod user;
 mod uses;
@@ -18,6 +19,7 @@ pub use check::{Asked, Denied};
 pub(crate) use guard::{Attempt, Origin, check_first_state};
 pub use guard::{Changed, Context, Denial};
 pub use names::is_known;
+pub use part::Part;
 pub use user::{PasswordHash, RuleError, User, hash_of_password, hex};
 pub use uses::{Uses, uses};
 
@@ -25,6 +27,8 @@ use crate::xxh3::xxh3_128;
 
 /// Everybody who has said no other name.
 pub const DEFAULT: &[u8] = b"default";
+/// The last argument of an `ACL LOAD` in the log that leaves the passwords of `default` as they are.
+pub const KEEP_PASSWORDS: &[u8] = b"KEEPPASS";
 /// Bytes that all users together may take.
 const BYTES_MAX: usize = 16 << 20;
 /// Estimated bytes of memory per byte of an encoded user.
@@ -161,11 +165,6 @@ impl Users {
     /// Whether they take no more than they may.
     pub const fn fit(&self) -> bool {
         self.bytes <= BYTES_MAX
-    }
-
-    /// Whether there is `default` alone, as it is at first.
-    pub const fn are_untouched(&self) -> bool {
-        self.digest == 0
     }
 
     /// Share of the state digest; 0 while nobody has touched them.

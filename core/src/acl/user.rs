@@ -181,6 +181,21 @@ impl User {
         self
     }
 
+    /// Replaces this user's passwords, or `nopass`, with those of another user.
+    #[must_use]
+    pub(super) fn with_passwords_of(self, other: &Self) -> Self {
+        Self {
+            needs_no_password: other.needs_no_password,
+            passwords: other.passwords.clone(),
+            ..self
+        }
+    }
+
+    /// Whether a client can log in as this user with the password of this hash.
+    pub fn accepts(&self, hash: &PasswordHash) -> bool {
+        self.is_on && (self.has_password(hash) || self.needs_no_password)
+    }
+
     /// Whether one can become it.
     pub const fn is_on(&self) -> bool {
         self.is_on

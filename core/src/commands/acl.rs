@@ -2,12 +2,11 @@
 //! have looked at what can be known without the state, and put hashes in the place of passwords.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::args::Args;
 use super::{Arity, CommandSpec, Docs, Flags, Handler, Keys};
 use crate::access::Txn;
-use crate::acl::{DEFAULT, User, Users};
+use crate::acl::{DEFAULT, KEEP_PASSWORDS, Part, User, Users};
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
 use crate::work::check_excess;
@@ -39,7 +38,7 @@ static SETUSER: CommandSpec = command("ACL|SETUSER", set);
 pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec> {
     match argv {
         [b"ACL", b"DELUSER", _, ..] => Some(&DELUSER),
-        [b"ACL", b"LOAD", _] => Some(&LOAD),
+        [b"ACL", b"LOAD", _] | [b"ACL", b"LOAD", _, KEEP_PASSWORDS] => Some(&LOAD),
         [b"ACL", b"SETUSER", _, _, ..] => Some(&SETUSER),
         _ => None,
     }
@@ -85,22 +84,23 @@ fn delete(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::Int(deleted))
 }
 
-/// All users, in the form of [`Users::write`], in the place of those that are there.
+/// Replaces all users with those of the argument, which has the form of [`Users::write`].
 fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // LOAD
-    let new = Users::read(args.bytes()?).ok_or(ReplyError::SYNTAX)?;
-    args.end()?;
+    let mut new = Users::read(args.bytes()?).ok_or(ReplyError::SYNTAX)?;
+    if args.rest() == [KEEP_PASSWORDS] {
+        new = new.with(Part::DefaultPasswords, tx.users());
+    }
     if !new.fit() {
         return Err(TOO_MANY);
     }
-    let old: Vec<Vec<u8>> = tx.users().iter().map(|(name, _)| name.to_vec()).collect();
-    for name in old.iter().filter(|name| new.get(name).is_none()) {
-        tx.put_user(name, None);
-    }
-    for (name, user) in new.iter() {
-        if tx.users().get(name) != Some(user) {
-            tx.put_user(name, Some(Arc::clone(user)));
-        }
-    }
+    replace_users(tx, &new);
     Ok(Reply::Ok)
+}
+
+/// Replaces all users.
+pub(super) fn replace_users(tx: &mut Txn<'_>, new: &Users) {
+    for changed in new.changes_since(tx.users()) {
+        tx.put_user(&changed.name, changed.now);
+    }
 }

@@ -3,9 +3,11 @@
 
 use alloc::string::String;
 
+use super::acl::replace_users;
 use super::args::Args;
 use super::{Arity, CommandSpec, Docs, Flags, Handler, Keys};
 use crate::access::Txn;
+use crate::acl::{Part, Users};
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
 use crate::settings::unknown;
@@ -32,7 +34,7 @@ pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec> {
     is_set.then_some(&SET)
 }
 
-/// All of them are set, or none.
+/// All of them are set, or none. The value of `requirepass` is [`Users::of_password`], so the log holds only a hash.
 fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // SET
     let (pairs, left) = args.rest().as_chunks::<2>();
@@ -40,10 +42,19 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         return Err(ReplyError::SYNTAX);
     }
     let mut settings = *tx.settings();
+    let mut passwords = None;
     for [name, value] in pairs.iter().filter(|[name, _]| *name != ANNOUNCED && *name != ROOM) {
+        if Part::named(name) == Some(Part::DefaultPasswords) {
+            passwords = Some(Users::read(value).ok_or(ReplyError::SYNTAX)?);
+            continue;
+        }
         let set = settings.set(name, value);
         set.unwrap_or_else(|| Err(unknown(&String::from_utf8_lossy(name))))?;
     }
     tx.configure(settings);
+    if let Some(passwords) = passwords {
+        let users = tx.users().clone().with(Part::DefaultPasswords, &passwords);
+        replace_users(tx, &users);
+    }
     Ok(Reply::Ok)
 }

@@ -2,7 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::{Reader, Watched, framed, put_call, put_length};
+use super::{By, EntryError, Reader, Watched, framed, put_call, put_length};
+use crate::acl::PasswordHash;
 use crate::stamp::UnixMillis;
 
 /// Appends a request that is a transaction: its preconditions, then its calls as (database, argv).
@@ -52,12 +53,42 @@ pub fn push_transaction_from<W: AsRef<[u8]>>(
     });
 }
 
+/// Appends the request that `encode` appends, to be run as a user only if that user still accepts `password`.
+pub fn push_with_password(
+    batch: &mut Vec<u8>,
+    by: By<'_>,
+    password: &PasswordHash,
+    encode: impl FnOnce(&mut Vec<u8>),
+) {
+    framed(batch, |batch| {
+        batch.push(6);
+        for bytes in [by.user, by.renamed.0] {
+            put_length(batch, bytes.len());
+            batch.extend_from_slice(bytes);
+        }
+        batch.extend_from_slice(password);
+        encode(batch);
+    });
+}
+
+impl<'a> Reader<'a> {
+    /// Reads the password hash of a request, if requests of this kind have one.
+    pub(super) fn password(&mut self, kind: u8) -> Result<Option<&'a PasswordHash>, EntryError> {
+        if kind != 6 {
+            return Ok(None);
+        }
+        let (password, rest) = self.rest.split_first_chunk().ok_or(EntryError::Truncated)?;
+        self.rest = rest;
+        Ok(Some(password))
+    }
+}
+
 /// Raises the `latest` stamp of one encoded request to at least `latest`. Returns `None` if the bytes are not a request.
 #[inline]
 pub fn raise_latest(request: &mut [u8], latest: UnixMillis) -> Option<()> {
     let mut body = Reader { rest: request.get(4..)? };
-    if body.u8().ok()? == 4 {
-        let (_user, _renamed) = (body.word()?, body.word()?);
+    if let kind @ (4 | 6) = body.u8().ok()? {
+        let (_user, _renamed, _password) = (body.word()?, body.word()?, body.password(kind).ok()?);
         body.rest = body.rest.get(5..)?; // the length and the kind of the inner request
     }
     let at = request.len() - body.rest.len() + size_of::<u64>(); // after the client

@@ -239,6 +239,10 @@ fn small_section(
         12 => deletions_section(machine, body)?,
         14 => users_section(machine, body)?,
         15 => library_section(machine, body)?,
+        19 => {
+            let gateway = machine.gateways.get_mut(&body.u64()?).ok_or(OUT_OF_ORDER)?;
+            gateway.start_record = body.0.to_vec();
+        }
         _ => return Err(SnapshotError::Damaged("a section of unknown kind")),
     }
     Ok(())
@@ -308,7 +312,8 @@ fn gateway_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<()
         .map_err(|_| SnapshotError::Damaged("an address that is no text"))?;
     let (announced, joined) = (String::from(announced), body.0.to_vec());
     let (dropped, is_away) = (Dropped::of_flags(flags as u8), flags & 2 != 0);
-    let gateway = Gateway { state, announced, room_bytes, joined, dropped, is_away };
+    let gateway =
+        Gateway { room_bytes, joined, dropped, is_away, ..Gateway::new(state, announced) };
     machine.gateways.insert(node, gateway);
     Ok(())
 }

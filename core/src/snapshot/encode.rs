@@ -267,6 +267,12 @@ fn front(machine: &StateMachine) -> Vec<u8> {
                 body.extend_from_slice(&gateway.joined);
             }
         });
+        if !gateway.start_record.is_empty() {
+            section(&mut out, 19, |body| {
+                put(body, &[*node]);
+                body.extend_from_slice(&gateway.start_record);
+            });
+        }
     }
     let waiters = &keyspace.waiters;
     if !is_planted(Canary::SnapshotLacksWaiters) {

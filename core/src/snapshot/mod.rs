@@ -24,6 +24,7 @@
 //!  14 users     as `acl::Users` writes them; missing where nobody has touched them
 //!  15 library   of functions, as `functions::Library` has it
 //!  16 waiter    looks again at u64 · as of kind 10
+//!  19 start record  node u64 · bytes, see `start_config`; it follows the node's gateway
 //! ```
 //!
 //! `type` says in which form a value is as well, and whether its key is a lock (`record::tag`). One that is a tree has `length` entries,

@@ -3,15 +3,16 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use steadfast_core::acl::{Changed, Denial, User, Users};
+use steadfast_core::acl::{Changed, Denial, User, Users, hash_of_password};
 use steadfast_core::commands::Renamed;
 use steadfast_core::entry::{
     By, Unblock, encode_bootstrap_with, encode_register, push_by, push_command, push_transaction,
-    push_unblock,
+    push_unblock, push_with_password, raise_latest,
 };
 use steadfast_core::machine::{Outcome, Sink};
 use steadfast_core::settings::Settings;
 use steadfast_core::stamp::UnixMillis;
+use steadfast_core::start_config::CONFIGURE;
 use steadfast_lua::Engine;
 
 use crate::world::{CLIENT, NO_LIMIT, NODE, Net, World, words};
@@ -248,6 +249,53 @@ fn renamed_commands_are_renamed_in_scripts() {
     assert_eq!(say("GET a"), "1");
 }
 
+/// A request that carries a password runs only while its user accepts that password.
+#[test]
+fn apply_refuses_a_revoked_password() {
+    let mut world = world("on >old ~* +@all");
+    let increment = |world: &mut World, password: &[u8]| {
+        let (mut batch, by) = (Vec::new(), By { user: b"bob", renamed: Renamed::default() });
+        push_with_password(&mut batch, by, &hash_of_password(password), |batch| {
+            push_command(batch, CLIENT, UnixMillis(0), 0, &[b"INCR", b"n"]);
+        });
+        raise_latest(&mut batch, NO_LIMIT).expect("it is a request");
+        let parcel = world.parcel(&batch);
+        world.entry(&[parcel]).words().concat()
+    };
+    let refused = "-NOAUTH Authentication required.";
+    assert_eq!(increment(&mut world, b"old"), ":1");
+    assert_eq!(world.say("ACL SETUSER resetchannels bob resetpass >new"), "Ok");
+    assert_eq!(increment(&mut world, b"old"), refused);
+    assert_eq!(increment(&mut world, b"new"), ":2");
+    assert_eq!(world.say("ACL SETUSER resetchannels bob off"), "Ok");
+    assert_eq!(increment(&mut world, b"new"), refused);
+}
+
+/// CONFIGURE applies its values together with its record, or nothing. The record survives a snapshot and the node's next start.
+#[test]
+fn start_values_and_their_record_are_applied_together() {
+    let mut world = World::new();
+    let mut password = Vec::new();
+    Users::of_password(b"secret").write(&mut password);
+    let configure = |world: &mut World, maxmemory: &[u8]| {
+        let argv = [CONFIGURE, b"record", b"requirepass", &password, b"maxmemory", maxmemory];
+        world.run(0, &[argv.map(<[u8]>::to_vec).to_vec()]).words().concat()
+    };
+    let state = |world: &World| {
+        let machine = &world.machine;
+        let record = String::from_utf8_lossy(machine.start_record(NODE)).into_owned();
+        (record, machine.users().is_default_open(), machine.settings().maxmemory())
+    };
+    assert_eq!(configure(&mut world, b"much"), "-ERR syntax error");
+    assert_eq!(state(&world), (String::new(), true, 0));
+    assert_eq!(configure(&mut world, b"9000000"), "Ok");
+    let incarnation = world.machine.gateway(NODE).expect("it has registered").incarnation;
+    world.entry(&[encode_register(NODE, incarnation + 1, "")]);
+    let restored = world.restored(100);
+    assert_eq!(state(&restored), ("record".to_owned(), false, 9_000_000));
+    assert_eq!(restored.machine.digest(), world.machine.digest());
+}
+
 /// A founder's users are there with the first entry, before any request, and a snapshot holds them.
 #[test]
 fn founders_bring_users() {
@@ -287,7 +335,7 @@ fn gateways_are_told() {
         fn denied(&mut self, denial: &Denial) {
             self.0.push(denial.clone());
         }
-        fn user_changed(&mut self, changed: &Changed) {
+        fn user_changed(&mut self, changed: &Changed, _: UnixMillis) {
             self.1.push(changed.clone());
         }
     }

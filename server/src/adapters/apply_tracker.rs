@@ -5,7 +5,7 @@
 #![allow(unsafe_code)] // maps a file: docs/decisions/2026-12-26-naming-a-stuck-entry.md
 
 use std::cell::Cell;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -50,7 +50,7 @@ impl Record {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let mut file =
-            OpenOptions::new().read(true).write(true).create_new(true).open(dir.join(FILE_NAME))?;
+            super::private_file().read(true).create_new(true).open(dir.join(FILE_NAME))?;
         file.write_all(&[0; 8 * WORDS])?;
         let access = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: the kernel chooses an unused, page-aligned address, and the mapping is never removed. The file is new and long enough,

@@ -1,8 +1,8 @@
 //! The data directory as files, held by one process at a time.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustix::fs::Dir;
 use steadfast_replication::ports::{self, Clock};
 
+use super::private_files::{DIRECTORY_MODE, private_file};
 #[cfg(target_os = "linux")]
 use super::readers::{GRACE, Readers};
 use super::{SystemClock, draw_entropy};
@@ -65,9 +66,8 @@ impl FileDisk {
                  or choose another --dir."
             )
         };
-        make(path).map_err(|error| unusable(&error))?;
-        let lock =
-            OpenOptions::new().create(true).truncate(false).write(true).open(path.join(LOCK));
+        make(path, DIRECTORY_MODE).map_err(|error| unusable(&error))?;
+        let lock = private_file().create(true).truncate(false).open(path.join(LOCK));
         let lock = lock.map_err(|error| unusable(&error))?;
         Self::locked(path, Some(lock), true, &unusable)
     }
@@ -129,14 +129,14 @@ impl FileDisk {
 
 /// Makes a directory and those above it that are missing. Each name is durable when this returns: a directory that a power cut
 /// took away would be taken for a new one.
-fn make(path: &Path) -> io::Result<()> {
+fn make(path: &Path, mode: u32) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
     let above = path.parent().filter(|above| !above.as_os_str().is_empty());
     let above = above.unwrap_or_else(|| Path::new("."));
-    make(above)?;
-    match fs::create_dir(path) {
+    make(above, 0o777)?;
+    match DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
         _ => File::open(above)?.sync_all(),
     }
@@ -192,7 +192,7 @@ impl ports::Disk for FileDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<OpenedFile> {
-        self.opened_as(name, OpenOptions::new().read(true).write(true).create_new(true))
+        self.opened_as(name, private_file().read(true).create_new(true))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {

@@ -9,6 +9,7 @@ use steadfast_core::error::ReplyError;
 use steadfast_core::pubsub::{Counts as Subscriptions, Subscriber};
 use steadfast_core::reply::Reply;
 use steadfast_core::script_monitor::RunningScript;
+use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::ports::Clock;
 
 use super::{Counts, NodeParts};
@@ -74,6 +75,7 @@ impl<'a, 'n> Responder<'a, 'n> {
             is_open: is_open(self),
             loading: self.check_serving().err(),
             wall_ms: self.wall_ms,
+            log_time: self.log_time(),
         };
         let admitted = admission.admit(ends, self.node.next_client);
         self.counts.connections += 1;
@@ -198,7 +200,7 @@ impl<'a, 'n> Responder<'a, 'n> {
         let reply = match name {
             "QUIT" => return Ok(Action::Close(Some(Reply::Ok))),
             "RESET" if can_reset => {
-                session.reset(self.node.is_serving && is_open(self));
+                session.reset(self.node.is_serving && is_open(self), self.log_time());
                 Ok(Reply::status("RESET"))
             }
             _ if is_subscriber && session.protocol == Protocol::Resp2 => return Err(self.busy()),
@@ -280,6 +282,10 @@ impl Login for Responder<'_, '_> {
 
     fn users(&self) -> &Users {
         self.script.users()
+    }
+
+    fn log_time(&self) -> UnixMillis {
+        UnixMillis(self.log_time_ms)
     }
 
     fn check_serving(&self) -> Result<()> {

@@ -14,7 +14,6 @@ use super::help::help;
 use super::{LocalOutcome, NodeFacts, about, find};
 use crate::adapters::fill_entropy;
 use crate::config::{Config, users};
-use crate::permission::user_here;
 use crate::session::Session;
 
 type Result<T> = core::result::Result<T, ReplyError>;
@@ -254,8 +253,8 @@ fn genpass(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutco
 
 fn getuser(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let name = argv.get(2).copied().unwrap_or_default();
-    let user = user_here(node.config(), node.machine().users(), name);
-    LocalOutcome::Reply(user.map_or(Reply::Nil, |user| described(&user)))
+    let user = node.machine().users().get(name);
+    LocalOutcome::Reply(user.map_or(Reply::Nil, |user| described(user)))
 }
 
 fn described(user: &User) -> Reply<'static> {
@@ -275,12 +274,9 @@ fn described(user: &User) -> Reply<'static> {
     Reply::Map(fields)
 }
 
-/// All users as lines of a file, as they are on this node.
+/// All users as lines of a file.
 fn lines(node: &dyn NodeFacts) -> Vec<Vec<u8>> {
-    let all = node.machine().users();
-    let here =
-        all.iter().filter_map(|(name, _)| Some((name, user_here(node.config(), all, name)?)));
-    here.map(|(name, user)| users::line(name, &user.rules())).collect()
+    node.machine().users().iter().map(|(name, user)| users::line(name, &user.rules())).collect()
 }
 
 fn list(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
@@ -290,10 +286,11 @@ fn list(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome 
 fn load(config: &Config, _: &[&[u8]]) -> Result<Words> {
     let path = config.acl_path().ok_or(NO_FILE)?;
     let loaded = users::read(&path, config.hears_all_by_default);
-    let loaded = loaded.map_err(|why| ReplyError::made(format!("ERR {why}")))?;
-    let mut bytes = Vec::new();
-    loaded.write(&mut bytes);
-    Ok(vec![b"ACL".to_vec(), b"LOAD".to_vec(), bytes])
+    let (loaded, _) = loaded.map_err(|why| ReplyError::made(format!("ERR {why}")))?;
+    Ok([b"ACL".to_vec(), b"LOAD".to_vec()]
+        .into_iter()
+        .chain(config.load_arguments(loaded))
+        .collect())
 }
 
 fn log(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
@@ -320,7 +317,7 @@ fn save(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome 
         let text = "ERR There was an error trying to save the ACLs. Please check the server logs for more information";
         ReplyError::fixed(text)
     });
-    written.into()
+    written.inspect(|_| node.note_file_saved()).into()
 }
 
 /// Passwords go into the log as their hashes.

@@ -9,6 +9,7 @@ use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
 use crate::awaiting::Awaited;
+use crate::config::users::UNKNOWN_PASSWORD;
 use crate::refusal;
 use crate::session::Session;
 use crate::settings::asked;
@@ -179,7 +180,11 @@ fn config_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loca
     if let Err(error) = patterns.iter().try_for_each(|pattern| glob::check(pattern)) {
         return Err(error).into();
     }
-    let found = node.config().matching(shared, patterns);
+    let mut found = node.config().matching(shared, patterns);
+    if let Some((_, value)) = found.iter_mut().find(|(name, _)| *name == "requirepass") {
+        let password = node.config().known_password(node.machine().users());
+        password.unwrap_or(UNKNOWN_PASSWORD).clone_into(value);
+    }
     let pair = |(name, value): (&str, String)| (Reply::bulk_owned(name), Reply::bulk_owned(value));
     LocalOutcome::Reply(Reply::Map(found.into_iter().map(pair).collect()))
 }
@@ -192,7 +197,10 @@ fn config_resetstat(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> L
 fn config_rewrite(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     let written = node.config().rewrite(node.machine().settings(), node.machine().users());
     match written {
-        Ok(true) => Ok(Reply::Ok),
+        Ok(true) => {
+            node.note_file_saved();
+            Ok(Reply::Ok)
+        }
         Ok(false) => Err(ReplyError::fixed("ERR The server is running without a config file")),
         Err(error) => Err(ReplyError::made(format!("ERR Rewriting config file: {error}"))),
     }

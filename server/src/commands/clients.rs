@@ -104,6 +104,20 @@ fn kill(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loca
     if is_own { LocalOutcome::Close(Some(reply)) } else { LocalOutcome::Reply(reply) }
 }
 
+/// The user of a `CLIENT KILL` that selects connections by their user alone. Such a command completes a revocation, so all nodes run it.
+pub(crate) fn killed_user(users: &Users, argv: &[&[u8]]) -> Option<Vec<u8>> {
+    let [name, sub, filters @ ..] = argv else { return None };
+    if !name.eq_ignore_ascii_case(b"CLIENT") || !sub.eq_ignore_ascii_case(b"KILL") {
+        return None;
+    }
+    match wanted(users, filters).ok()? {
+        Wanted {
+            user, id: None, kind: None, address: None, own_address: None, age: None, ..
+        } => user,
+        _ => None,
+    }
+}
+
 /// Which connections are to end: those that all that was said is true of.
 struct Wanted {
     id: Option<u64>,

@@ -2,17 +2,18 @@
 
 use std::rc::Rc;
 
-use steadfast_core::acl::{DEFAULT, User, Users, hash_of_password};
+use steadfast_core::acl::{DEFAULT, Users, hash_of_password};
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 use steadfast_core::error::ReplyError;
 use steadfast_core::number::parse_int;
 use steadfast_core::reply::Reply;
+use steadfast_core::stamp::UnixMillis;
 
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, client_type};
 use super::{LocalOutcome, NodeFacts};
 use crate::config::Config;
-use crate::permission::user_here;
+use crate::permission::Credential;
 use crate::refusal;
 use crate::resp::Protocol;
 use crate::session::{Consistency, Session};
@@ -232,6 +233,8 @@ pub(crate) trait Login {
     fn config(&self) -> &Config;
     /// The ACL users.
     fn users(&self) -> &Users;
+    /// Log time as the node estimates it.
+    fn log_time(&self) -> UnixMillis;
     /// Fails with `LOADING` until the node serves clients.
     fn check_serving(&self) -> Result<()>;
     /// Logs a failed attempt to authenticate as `user`.
@@ -245,6 +248,10 @@ impl Login for dyn NodeFacts + '_ {
 
     fn users(&self) -> &Users {
         self.machine().users()
+    }
+
+    fn log_time(&self) -> UnixMillis {
+        NodeFacts::log_time(self)
     }
 
     fn check_serving(&self) -> Result<()> {
@@ -278,15 +285,14 @@ pub(crate) fn authenticate(
     outcome.map(|()| Reply::Ok)
 }
 
-/// Whether everybody is `default` who connects.
+/// Whether every new connection is `default` without a password, as far as the node knows.
 pub(crate) fn is_open(node: &(impl Login + ?Sized)) -> bool {
-    node.config().requirepass.is_empty() && node.users().is_default_open()
+    node.config().seems_open(node.users(), node.check_serving().is_ok())
 }
 
-/// Whether any password will do for `default`.
+/// Whether any password will do for `default`. A node that is starting cannot say so yet.
 fn needs_no_password(node: &(impl Login + ?Sized)) -> bool {
-    let user = user_here(node.config(), node.users(), DEFAULT);
-    user.is_some_and(|user| user.needs_no_password())
+    node.users().default_user().needs_no_password() && node.check_serving().is_ok()
 }
 
 /// Compares passwords by their hashes, and without telling by time how much of one was right.
@@ -298,21 +304,14 @@ fn log_in(
 ) -> Result<()> {
     let hash = hash_of_password(password);
     if let Err(loading) = node.check_serving() {
-        // The users are not yet what they will be; what the node itself was told holds at any time.
-        let own = node.config().requirepass.reveal().as_bytes();
-        let is_own = name == DEFAULT && !own.is_empty() && hash == hash_of_password(own);
-        if !is_own {
+        if name != DEFAULT || !node.config().will_accept(&hash) {
             return Err(loading);
         }
-        (session.authenticated, session.user) = (true, None);
-        return Ok(());
-    }
-    let user = user_here(node.config(), node.users(), name);
-    let fits = |user: &User| user.has_password(&hash) || user.needs_no_password();
-    if !user.is_some_and(|user| user.is_on() && fits(&user)) {
+    } else if !node.users().get(name).is_some_and(|user| user.accepts(&hash)) {
         node.note_wrong_password(session, name);
         return Err(WRONG_PASSWORD);
     }
+    session.credential = Credential::new(hash, node.log_time());
     session.authenticated = true;
     session.user = (name != DEFAULT).then(|| Rc::from(name));
     Ok(())
@@ -479,6 +478,9 @@ pub(crate) fn say_hello(
         log_in(session, node, user, password)?;
     }
     if !session.authenticated && !is_open(node) {
+        if node.config().users.is_default_open() {
+            node.check_serving()?; // the start may still remove the password
+        }
         return Err(ReplyError::fixed(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> \
              option can be used to authenticate the client and select the RESP protocol version at the same time",
@@ -515,7 +517,7 @@ fn reset(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalO
     if let Some(mode) = session.tracking.take() {
         node.tracking_mut().set(session.id, Some(&mode), None);
     }
-    session.reset(is_open(node));
+    session.reset(node.is_serving() && is_open(node), node.log_time());
     LocalOutcome::Reply(Reply::status("RESET"))
 }
 

@@ -18,6 +18,7 @@ mod waiting;
 mod watching;
 
 pub(crate) use about::docs as command_docs;
+pub(crate) use clients::killed_user;
 pub(crate) use connection::{Login, authenticate, is_open, say_hello, selected_database};
 
 use std::time::Duration;
@@ -99,6 +100,8 @@ pub trait NodeFacts {
     /// # Errors
     /// The certificates that it names can't be used: all is as it was.
     fn configure(&mut self, config: Config) -> Result<(), String>;
+    /// CONFIG REWRITE or ACL SAVE has written a file.
+    fn note_file_saved(&mut self);
     /// The state.
     fn machine(&self) -> &StateMachine;
     /// Bytes that the Lua engine holds between scripts.

@@ -11,6 +11,7 @@ mod redis;
 mod renaming;
 mod rewrite;
 mod start;
+pub(crate) mod stated;
 pub(crate) mod users;
 mod value;
 mod watching;
@@ -40,6 +41,7 @@ pub use directive::{Directive, Effect, all as directives};
 pub use listeners::{AuthClients, TlsSettings};
 pub use process::{LogFormat, LogLevel, LogSettings};
 pub use start::Started;
+pub use stated::Sources;
 pub use users::UserLine;
 use value::may_be_host;
 pub use value::{Announced, address, parse_address, parse_cluster, parse_duration, parse_memory};
@@ -114,14 +116,18 @@ pub struct Config {
     pub tracking_table_max_keys: usize,
     /// What is kept of the commands that run.
     pub watching: Watching,
-    /// Password of the default user; empty for none.
+    /// The last `requirepass` that this node was given, for CONFIG GET and REWRITE. Logins are checked against the replicated users.
     pub requirepass: Secret,
     /// A file of ACL users; empty for none.
     pub aclfile: String,
     /// The users of the file with which the node was started.
     pub user_lines: Vec<UserLine>,
-    /// All that it was told of users: if it founds the cluster, they are those that there are at first.
-    pub users: Option<Users>,
+    /// The users that `aclfile`, the `user` lines and `requirepass` defined at the start.
+    pub users: Users,
+    /// Where the settings came from.
+    pub sources: Sources,
+    /// Whether this start applies its replicated values even if they have not changed.
+    pub reapply_config: bool,
     /// Whether new users hear all channels.
     pub hears_all_by_default: bool,
     /// Entries of the ACL log.
@@ -158,7 +164,7 @@ pub struct Config {
     pub file: Option<String>,
     /// Values of directives that nothing here goes by, for whoever asks. Some are passwords.
     pub idle: BTreeMap<&'static str, Secret>,
-    /// What all nodes are to share, if this one begins the cluster.
+    /// The replicated settings that the flags and files state.
     pub shared: BTreeMap<&'static str, String>,
     /// Length of a raft tick.
     pub tick: Duration,
@@ -209,7 +215,9 @@ impl Default for Config {
             requirepass: Secret::default(),
             aclfile: String::new(),
             user_lines: Vec::new(),
-            users: None,
+            users: Users::default(),
+            sources: Sources::default(),
+            reapply_config: false,
             hears_all_by_default: false,
             acllog_max_len: 128,
             renamed: Vec::new(),
@@ -486,6 +494,10 @@ impl Config {
         let snapshot_log_grows = self.snapshot_log_bytes == 0;
         let snapshot_log_bytes =
             if snapshot_log_grows { self.snapshot_log_bytes_min } else { self.snapshot_log_bytes };
+        let mut users = Vec::new();
+        if self.users != Users::default() {
+            self.users.write(&mut users);
+        }
         ReplicationConfig {
             node_id: self.node_id,
             members: self.members.clone(),
@@ -509,11 +521,7 @@ impl Config {
             max_clock_jump: self.max_clock_jump,
             session_time: self.session_time(),
             settings: self.shared_settings(),
-            users: self.users.as_ref().map_or_else(Vec::new, |users| {
-                let mut bytes = Vec::new();
-                users.write(&mut bytes);
-                bytes
-            }),
+            users,
             level: self.level,
             seed,
         }
@@ -557,23 +565,6 @@ impl Config {
             set.expect("the table names it").expect("it was looked at when it was said");
         }
         settings
-    }
-
-    /// A sentence for each setting that this node was started with and that is another one in the cluster.
-    pub fn differing(&self, shared: &Settings) -> Vec<String> {
-        let holds = |name: &str| {
-            let found = shared.all().find(|(own, _)| *own == name);
-            found.map_or(String::new(), |(_, value)| value)
-        };
-        let differing = self.shared.iter().filter(|(name, value)| holds(name) != **value);
-        differing
-            .map(|(name, value)| {
-                format!(
-                    "{name} is `{}` in this cluster, not `{value}` as this node was told: CONFIG SET changes it on all nodes",
-                    holds(name)
-                )
-            })
-            .collect()
     }
 }
 

@@ -110,14 +110,13 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "requirepass",
         Form::Secret("password"),
-        "password of the user `default`; an empty one is none",
+        "the password of the user `default` on **all nodes**; an empty one is none",
         Effect::Live(own(|c| c.requirepass.reveal().to_owned(), set_password)),
     ),
     directive(
         "user",
         Form::SecretWords("name rule ..."),
-        "an ACL user, as ACL SETUSER makes it. Users are a part of the replicated state: those of the node that founds a cluster are there \
-         from its first moment, and later the cluster's hold",
+        "an ACL user, as ACL SETUSER makes it. Users are the same on **all nodes**; a start that applies these lines deletes all other users",
         Effect::Lines(|c, words| {
             let line = user_line(&c.user_lines, words)?;
             c.user_lines.push(line);
@@ -127,8 +126,18 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "aclfile",
         FILE,
-        "a file of ACL users, instead of `user` lines: it is read when the cluster is founded, and by ACL LOAD; ACL SAVE writes it",
+        "a file of ACL users, instead of `user` lines: it is read at each start and by ACL LOAD; ACL SAVE writes it",
         Effect::Start(own(|c| c.aclfile.clone(), |c, text| put(&mut c.aclfile, text))),
+    ),
+    directive(
+        "reapply-config",
+        Form::YesNo,
+        "apply this node's replicated settings and ACL users to all nodes even if they have not changed since its last start, and reset \
+         the user `default` to what its flags and files state. Use it for one start, such as after a lost password",
+        Effect::Start(own(
+            |c| yes_no(c.reapply_config),
+            |c, text| put_yes_no(&mut c.reapply_config, text),
+        )),
     ),
     directive(
         "acl-pubsub-default",
@@ -153,7 +162,7 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "rename-command",
-        Form::Words("command name"),
+        Form::SecretWords("command name"),
         "another name for a command on this node, also in scripts that are run here; an empty one takes the command away",
         Effect::Lines(rename),
     ),
@@ -542,9 +551,6 @@ fn put_host(field: &mut String, text: &str) -> Result<(), String> {
 }
 
 fn set_password(config: &mut Config, text: &str) -> Result<(), String> {
-    if text.contains(char::REPLACEMENT_CHARACTER) {
-        return Err("argument is no UTF-8 text".to_owned());
-    }
     config.requirepass = text.into();
     Ok(())
 }

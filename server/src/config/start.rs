@@ -3,9 +3,10 @@
 use std::fs;
 use std::io::{self, Read};
 
-use super::Config;
-use super::directive::named;
+use super::directive::{is_secret, named};
 use super::file::{self, Line};
+use super::{Config, Sources};
+use crate::secret::Secret;
 
 /// Files that include each other, at the most.
 const INCLUDES_MAX: usize = 16;
@@ -37,21 +38,23 @@ impl Config {
         if let Some(path) = &path {
             read(path, 0, &mut lines)?;
         }
+        let is_password_flag = given.iter().any(|line| line.name == "requirepass");
         lines.extend(given);
         let file = path.filter(|path| path != "-");
         let (mut config, mut notes) = (Self { file, ..Self::default() }, Vec::new());
         let has = |name: &str| lines.iter().any(|line| line.name == name);
         let is_named = has("node-id");
-        if !has("requirepass") {
-            config.requirepass = environment("REDIS_PASSWORD").unwrap_or_default().into();
-        }
+        let environment_password = Secret::from(environment("REDIS_PASSWORD").unwrap_or_default());
+        let has_password = has("requirepass") || !environment_password.is_empty();
+        config.requirepass = environment_password.clone();
         for line in &lines {
             let Line { place, name, words } = line;
             let directive = named(name).ok_or_else(|| {
+                let name = leading_name(name); // the rest of `requirepass=x` is a secret
                 format!("{place}: there is no setting `{name}` (docs/configuration.md lists them)")
             })?;
             let note = directive.start(&mut config, words);
-            let words = words.join(" ");
+            let words = before_secret(words).join(" ");
             let words = directive.form.quote(&words);
             notes.extend(note.map_err(|why| format!("{place} {words}: {why}"))?);
         }
@@ -61,10 +64,31 @@ impl Config {
         if config.members.is_empty() && config.node_id != 1 {
             return Err("--node-id needs --cluster: a node on its own is node 1".to_owned());
         }
+        config.sources = Sources {
+            arguments: arguments.iter().map(|word| word.as_str().into()).collect(),
+            password: has_password.then(|| config.requirepass.clone()),
+            is_password_flag,
+            environment_password,
+            ..Sources::default()
+        };
         config.read_users()?;
         config.validate()?;
         Ok(Started { config, notes })
     }
+}
+
+/// The first characters of a word, as far as they can be the name of a setting.
+fn leading_name(word: &str) -> &str {
+    word.split(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_')
+        .next()
+        .unwrap_or_default()
+}
+
+/// The arguments of a setting that an error may quote. A mistyped flag, as in `--port 1 -requirepass x`, counts among them with its value.
+fn before_secret(words: &[String]) -> &[String] {
+    let names_secret =
+        |word: &String| is_secret(leading_name(word.trim_start_matches('-')).as_bytes());
+    &words[..words.iter().position(names_secret).unwrap_or(words.len())]
 }
 
 /// What the environment says, as flags: the image has what differs in a container there.

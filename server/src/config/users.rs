@@ -5,12 +5,19 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use steadfast_core::acl::{RuleError, Users};
+use steadfast_core::acl::{DEFAULT, KEEP_PASSWORDS, Part, RuleError, Users, hash_of_password};
 
 use super::Config;
+use super::stated::DefaultDefinition;
+use crate::adapters::create_replacement;
+use crate::secret::Secret;
 
 /// A `user` line: the name, and the rules behind it.
 pub type UserLine = (String, Vec<String>);
+
+/// What CONFIG GET shows for a password that this node knows only as a hash. CONFIG SET ignores this value, so that a tool can write back
+/// what it has read.
+pub(crate) const UNKNOWN_PASSWORD: &str = "(redacted)";
 
 const BOTH: &str = "Configuring Redis with users defined in redis.conf and at the same setting an ACL file path is invalid. This setup is \
                     very likely to lead to configuration errors and security holes, please define either an ACL file or declare users \
@@ -23,19 +30,19 @@ impl Config {
         (!self.aclfile.is_empty()).then(|| Path::new(&self.dir).join(&self.aclfile))
     }
 
-    /// Reads the users that this node was given, from the one place or the other.
+    /// Reads the users from the ACL file or the `user` lines. If they leave `default` without a password, it gets `requirepass`.
     ///
     /// # Errors
     /// Why there are none to go by.
     pub(super) fn read_users(&mut self) -> Result<(), String> {
-        if let Some(path) = self.acl_path() {
+        let (users, defines_default) = if let Some(path) = self.acl_path() {
             if !self.user_lines.is_empty() {
                 return Err(BOTH.to_owned());
             }
             let users = read(&path, self.hears_all_by_default);
             let aborted = |why| format!("Aborting Redis startup because of ACL errors: {why}");
-            self.users = Some(users.map_err(aborted)?);
-        } else if !self.user_lines.is_empty() {
+            users.map_err(aborted)?
+        } else {
             let mut users = Users::default();
             for (name, rules) in &self.user_lines {
                 let rules: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
@@ -49,31 +56,54 @@ impl Config {
                     format!("Error loading ACL rule '{rule}' for the user named '{name}': {why}")
                 })?;
             }
-            self.users = Some(users);
-        }
-        if self.users.as_ref().is_some_and(|users| !users.fit()) {
+            (users, self.user_lines.iter().any(|(name, _)| name.as_bytes() == DEFAULT))
+        };
+        if !users.fit() {
             return Err(TOO_MANY.to_owned());
         }
+        self.sources.default_user =
+            match (defines_default, users.default_user().needs_no_password()) {
+                (false, _) => DefaultDefinition::Missing,
+                (true, true) => DefaultDefinition::WithoutPasswords,
+                (true, false) => DefaultDefinition::WithPasswords,
+            };
+        self.users = with_requirepass(users, &self.sources.password.clone().unwrap_or_default());
         Ok(())
     }
 
-    /// Which of the users that this node was given are others in the cluster; a sentence for the log.
-    pub fn differing_users(&self, shared: &Users) -> Option<String> {
-        let changed = self.users.as_ref()?.changes_since(shared);
-        let names = changed.iter().map(|changed| String::from_utf8_lossy(&changed.name));
-        let names: Vec<_> = names.take(10).collect();
-        let mend = if self.aclfile.is_empty() {
-            "ACL SETUSER changes them"
-        } else {
-            "ACL LOAD takes the file's"
-        };
-        (!names.is_empty()).then(|| {
-            format!(
-                "ACL users hold as the cluster has them, which is not as this node was told: {}. {mend} on all nodes",
-                names.join(", ")
-            )
-        })
+    /// Whether this node was started with a `requirepass` that the definition of `default` overrides.
+    pub(crate) fn is_requirepass_overridden(&self) -> bool {
+        !self.requirepass.is_empty()
+            && self.known_password(&self.users) != Some(self.requirepass.reveal())
     }
+
+    /// The value of `requirepass` for these users. Returns `None` if `default` has passwords of which this node knows only the hashes.
+    pub(crate) fn known_password(&self, users: &Users) -> Option<&str> {
+        let (default, own) = (users.default_user(), self.requirepass.reveal());
+        if default.has_password(&hash_of_password(own.as_bytes())) {
+            return Some(own);
+        }
+        default.passwords().next().is_none().then_some("")
+    }
+
+    /// The arguments of `ACL LOAD` in the log, for the users of a file. As at a start, a file does not cancel `requirepass`.
+    pub(crate) fn load_arguments(&self, users: Users) -> Vec<Vec<u8>> {
+        // This node's `requirepass` may have been revoked at another node. So it only replaces passwords that came from the file.
+        let keeps_passwords = users.default_user().needs_no_password()
+            && !self.requirepass.is_empty()
+            && self.sources.default_user != DefaultDefinition::WithPasswords;
+        let mut bytes = Vec::new();
+        with_requirepass(users, &self.requirepass).write(&mut bytes);
+        std::iter::once(bytes).chain(keeps_passwords.then(|| KEEP_PASSWORDS.to_vec())).collect()
+    }
+}
+
+/// Gives `default` the password, unless its definition decides which passwords it has.
+fn with_requirepass(users: Users, password: &Secret) -> Users {
+    if !users.default_user().needs_no_password() {
+        return users;
+    }
+    users.with(Part::DefaultPasswords, &Users::of_password(password.reveal().as_bytes()))
 }
 
 /// A `user` line, with its name taken off.
@@ -92,11 +122,11 @@ pub(super) fn user_line(before: &[UserLine], words: &[String]) -> Result<UserLin
     Ok((name.clone(), rules.to_vec()))
 }
 
-/// A rule as an error may quote it.
+/// A rule as an error may quote it. Any word but a rule for commands may be a password that lacks its `>`, or a part of one.
 fn told(rule: &[u8]) -> String {
     match rule {
-        [b'>' | b'<' | b'#' | b'!', ..] => "(password)".to_owned(),
-        _ => String::from_utf8_lossy(rule).into_owned(),
+        [b'+' | b'-', ..] => String::from_utf8_lossy(rule).into_owned(),
+        _ => "(hidden)".to_owned(),
     }
 }
 
@@ -130,11 +160,11 @@ pub(crate) fn joined(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
     open.map_or(Ok(rules), |(from, _)| Err(from))
 }
 
-/// The users of an ACL file.
+/// Reads the users of an ACL file, and whether it defines `default`.
 ///
 /// # Errors
 /// All that is wrong with it, in one line.
-pub(crate) fn read(path: &Path, all_channels: bool) -> Result<Users, String> {
+pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), String> {
     let shown = path.display();
     let text = fs::read(path).map_err(|error| {
         let why = error.to_string();
@@ -187,7 +217,7 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<Users, String> {
         }
     }
     if errors.is_empty() {
-        return Ok(users);
+        return Ok((users, seen.contains(&DEFAULT)));
     }
     let end =
         "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
@@ -207,7 +237,7 @@ pub(crate) fn line(name: &[u8], rules: &[Vec<u8>]) -> Vec<u8> {
 pub(crate) fn write(path: &Path, lines: &[Vec<u8>]) -> io::Result<()> {
     let new = path.with_extension(format!("tmp-{}", std::process::id()));
     let write = || {
-        let mut file = File::create(&new)?;
+        let mut file = create_replacement(&new, path)?;
         for line in lines {
             file.write_all(line)?;
             file.write_all(b"\n")?;
@@ -228,7 +258,7 @@ mod tests {
         let name = format!("steadfast-acl-{}-{:p}", std::process::id(), text);
         let path = std::env::temp_dir().join(name);
         fs::write(&path, text).expect("there is room");
-        check(&path, read(&path, false));
+        check(&path, read(&path, false).map(|(users, _)| users));
         fs::remove_file(&path).expect("it is there");
     }
 
@@ -242,7 +272,11 @@ mod tests {
             let lines: Vec<_> =
                 users.iter().map(|(name, user)| line(name, &user.rules())).collect();
             write(path, &lines).expect("there is room");
-            assert_eq!(read(path, true), Ok(users), "what is said again is no default's business");
+            assert_eq!(
+                read(path, true),
+                Ok((users, true)),
+                "what is said again is no default's business"
+            );
         });
     }
 

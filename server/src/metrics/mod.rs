@@ -90,7 +90,7 @@ impl<C: Clock> Shell<C> {
         } else if self.status.leader_id() == 0 {
             Err("nobody leads: no majority of the nodes can be reached, or they are about to elect one"
                 .to_owned())
-        } else if !self.serving {
+        } else if !self.knows_users() {
             Err("this node is reading its data, or joining its cluster".to_owned())
         } else if self.restore.is_some() {
             Err("this node is far behind, and takes on the state of another one".to_owned())

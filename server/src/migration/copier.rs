@@ -106,11 +106,26 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
 
     /// Says who writes. A node without a password takes any, which may stand in the environment for others.
     pub(super) async fn authenticate(&mut self, user: &str, password: &str) -> Result<(), String> {
-        let done = match user {
-            "" => self.ask_ok(&[b"AUTH", password.as_bytes()]).await,
-            user => self.ask_ok(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await,
+        loop {
+            let done = match user {
+                "" => self.ask_ok(&[b"AUTH", password.as_bytes()]).await,
+                user => self.ask_ok(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await,
+            };
+            match done {
+                Err(why) if why.contains("AUTH: LOADING") => sleep(ASK_AGAIN).await,
+                Err(why) if why.contains(NO_PASSWORD) => return Ok(()),
+                done => return done,
+            }
+        }
+    }
+
+    /// Whether the user `default` has a password on the target. It is assumed to have one if the target does not say.
+    pub(super) async fn has_default_password(&mut self) -> Result<bool, String> {
+        let Reply::Array(fields) = self.ask(&[b"ACL", b"GETUSER", b"default"]).await? else {
+            return Ok(true);
         };
-        done.or_else(|why| if why.contains(NO_PASSWORD) { Ok(()) } else { Err(why) })
+        let none = [Reply::bulk_owned("passwords"), Reply::Array(Vec::new())];
+        Ok(!fields.as_chunks::<2>().0.contains(&none))
     }
 
     /// Sees to it that what is written meets what was expected.

@@ -23,6 +23,7 @@ use super::copier::{Before, Copier};
 use super::newer;
 use super::shared::Shared;
 use super::tool::copy;
+use crate::adapters::private_file;
 use crate::config::Config;
 use crate::connection::serve_client;
 use crate::logs::date;
@@ -255,7 +256,7 @@ pub enum Import {
 /// The mark is durable when this returns.
 fn mark(folder: &Path, disk: &impl Disk) -> io::Result<File> {
     let (_, copy) = origin(disk).map_err(io::Error::other)?;
-    let mut file = File::create(folder.join(PART))?;
+    let mut file = private_file().create(true).truncate(true).open(folder.join(PART))?;
     let birth = disk.birth(PART)?.unwrap_or(0);
     file.write_all(Mark { birth, copy }.text().as_bytes())?;
     file.sync_all()?;
@@ -340,7 +341,7 @@ pub(crate) fn serve_first<C: Clock>(
         let ended = done.await.unwrap_or_else(|_| gone());
         let mut shell = shell.borrow_mut();
         match ended {
-            Ok(()) => shell.importer = None,
+            Ok(()) => shell.end_import(),
             Err(_) if shell.closing => {} // it was stopped, and begins again at the next start
             Err(why) => shell.stop(Err(why)),
         }

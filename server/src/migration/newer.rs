@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use steadfast_core::rdb::crc64;
 
 use super::first_start::{Import, own_files};
+use crate::adapters::private_file;
 use crate::config::Config;
 use crate::logs::date;
 use crate::redis_files::{Input, Names, head, written_at};
@@ -52,7 +53,7 @@ fn lines(folder: &Path, files: &[PathBuf]) -> Vec<String> {
 /// Writes down that this node knows what Redis has left; durable when this returns.
 pub(super) fn remember(folder: &Path, names: &Names) -> io::Result<()> {
     let new = folder.join(format!("{KNOWN}.new"));
-    let mut file = File::create(&new)?;
+    let mut file = private_file().create(true).truncate(true).open(&new)?;
     file.write_all(lines(folder, &files(folder, names)).concat().as_bytes())?;
     file.sync_all()?;
     fs::rename(&new, folder.join(KNOWN))?;

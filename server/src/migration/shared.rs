@@ -14,6 +14,8 @@ const LIMIT: &[u8] = b"maxmemory";
 pub(super) struct Shared {
     /// Who writes; empty for `default`.
     own_user: Vec<u8>,
+    /// Whether `default` keeps the passwords that it has on the target.
+    keeps_passwords: bool,
     settings: Vec<(Vec<u8>, Vec<u8>)>,
     users: Vec<Words>,
 }
@@ -22,6 +24,11 @@ impl Shared {
     pub(super) fn new(own_user: &str) -> Self {
         let own_user = if own_user.is_empty() { DEFAULT } else { own_user.as_bytes() };
         Self { own_user: own_user.to_owned(), ..Self::default() }
+    }
+
+    /// Leaves the passwords of `default` on the target as they are. Those of a backup may have been revoked since, or it may have none.
+    pub(super) fn keeping_passwords(self, keeps_passwords: bool) -> Self {
+        Self { keeps_passwords, ..self }
     }
 
     /// Takes `name value`; answers what has to be said to the node before keys come.
@@ -45,8 +52,16 @@ impl Shared {
         let set = |(name, value)| vec![b"CONFIG".to_vec(), b"SET".to_vec(), name, value];
         let define = |mut words: Words| {
             let name = if words.is_empty() { Vec::new() } else { words.remove(0) };
-            let head = [b"ACL".to_vec(), b"SETUSER".to_vec(), name, b"reset".to_vec()];
-            head.into_iter().chain(words).collect()
+            let mut resets: &[&str] = &["reset"];
+            if name == DEFAULT && self.keeps_passwords {
+                resets = &["resetkeys", "resetchannels", "-@all", "clearselectors"];
+                words.retain(|rule| rule != b"nopass" && !rule.starts_with(b"#"));
+            }
+            let head = [b"ACL".to_vec(), b"SETUSER".to_vec(), name];
+            head.into_iter()
+                .chain(resets.iter().map(|rule| Vec::from(*rule)))
+                .chain(words)
+                .collect()
         };
         self.settings.into_iter().map(set).chain(self.users.into_iter().map(define)).collect()
     }

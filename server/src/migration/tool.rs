@@ -82,7 +82,8 @@ async fn import_files(args: &ImportArgs) -> Result<String, String> {
 async fn restore_backup(args: &RestoreArgs) -> Result<String, String> {
     let files = Files::rdb(&args.file);
     let mut copier = connect(&args.target, false).await?;
-    copier.shared = Some(Shared::new(args.target.user.as_deref().unwrap_or_default()));
+    let shared = Shared::new(args.target.user.as_deref().unwrap_or_default());
+    copier.shared = Some(shared.keeping_passwords(copier.has_default_password().await?));
     let before = if args.empty_first { Before::Emptied } else { Before::MustBeEmpty };
     let tally = bring_in(copier, files, before).await?;
     let done = format!("restored {tally}; all of it is on the node's disk{}", tally.remarks());

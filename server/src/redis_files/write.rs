@@ -60,8 +60,9 @@ impl RdbWriter {
         for (name, value) in state.settings().all() {
             file.fact("steadfast-setting", format!("{name} {value}").as_bytes(), out);
         }
-        // Until users are changed, `default` has the password of whichever node it is on.
-        for (name, user) in state.users().iter().filter(|_| !state.users().are_untouched()) {
+        // As with Redis, `requirepass` alone does not follow the data to another server.
+        let has_users = !state.users().have_only_requirepass();
+        for (name, user) in state.users().iter().filter(|_| has_users) {
             file.fact("steadfast-user", &users::line(name, &user.rules()), out);
         }
         state.libraries().for_each(|library| file.library(library, out));

@@ -311,7 +311,7 @@ fn with_users(dir: &Path, file: &Path, more: &[&str]) -> Node {
     Node::start(dir, &arguments)
 }
 
-/// A founder's file holds from the first moment. Later the state's users do, whatever the file says, until ACL LOAD; ACL SAVE writes them.
+/// The ACL file holds from the first moment, after a restart and after ACL LOAD. ACL SAVE writes it.
 #[test]
 fn files_of_users() {
     let (dir, folder) = (TempDir::new(), TempDir::new());
@@ -346,14 +346,8 @@ fn files_of_users() {
     write("user default off\nuser ops on >p ~* &* +@all\n");
     node.restart();
     let mut ops = login(&node);
-    agree(
-        &mut ops,
-        &[
-            ("ACL USERS", "[bob carol default ops]"),
-            ("ACL LOAD", "+OK"),
-            ("ACL USERS", "[default ops]"),
-        ],
-    );
+    agree(&mut ops, &[("ACL USERS", "[default ops]"), ("ACL SETUSER carol on", "+OK")]);
+    agree(&mut ops, &[("ACL LOAD", "+OK"), ("ACL USERS", "[default ops]")]);
 }
 
 /// Users of redis.conf are founders' users, too, and CONFIG REWRITE writes there what has become of them. A file and lines exclude each
@@ -506,33 +500,6 @@ fn who_comes_early_is_a_stranger() {
     });
     agree(&mut early, &[("PING", "-NOAUTH…"), ("AUTH new", "+OK"), ("PING", "+PONG")]);
     agree(&mut other, &[("CLIENT LIST", "-NOAUTH…"), ("AUTH bob old", "-WRONGPASS…")]);
-}
-
-/// The node's own password lets `default` in at any time; if that user is off, as turns out later, the connection ends.
-#[test]
-fn an_early_password_opens_what_it_may() {
-    let mut cluster = Cluster::start(&["--requirepass", "own"]);
-    let port = cluster.nodes[0].port;
-    let enter = |line: &str| {
-        wait_for("it serves", || {
-            let mut client = Client::connect(port).ok()?;
-            let is_in = ask(&mut client, line) == "+OK" && ask(&mut client, "PING") == "+PONG";
-            is_in.then_some(client)
-        })
-    };
-    let mut client = enter("AUTH own");
-    agree(
-        &mut client,
-        &[("ACL SETUSER ops on >pw +@all ~*", "+OK"), ("ACL SETUSER default off", "+OK")],
-    );
-    cluster.nodes.iter_mut().for_each(Node::kill);
-    cluster.nodes[0].restart();
-    let mut early = wait_for("it listens", || Client::connect(port).ok());
-    agree(&mut early, &[("PING", "-NOAUTH…"), ("AUTH own", "+OK"), ("PING", "-LOADING…")]);
-    agree(&mut early, &[("CONFIG GET port", "-LOADING…")]);
-    cluster.nodes[1].restart();
-    enter("AUTH ops pw");
-    assert!(has_ended(&mut early));
 }
 
 test_on_node_and_redis!(

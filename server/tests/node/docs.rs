@@ -87,7 +87,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("CLIENT|INFO", "`fd` and `argv-mem` are 0"),
     ("CLIENT|LIST", "lists the clients of this node"),
-    ("CLIENT|KILL", "ends connections to this node"),
+    (
+        "CLIENT|KILL",
+        "closes connections to this node; with no filter but USER it closes those of all nodes, and counts those of this one",
+    ),
     ("CLIENT|NO-TOUCH", "there is no access time to touch: it has no effect"),
     (
         "CLIENT|PAUSE",
@@ -108,13 +111,14 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "CONFIG|GET",
-        "knows the parameters of this server only; of those that all nodes share it tells what the asked node has applied",
+        "knows the parameters of this server only; of those that all nodes share it tells what the asked node has applied. \
+         `requirepass` is `(redacted)` on a node that knows only the hash of the password",
     ),
     ("CONFIG|RESETSTAT", "resets the counters of this node only"),
     (
         "CONFIG|SET",
-        "`notify-keyspace-events` and `script-instructions-max` are part of the state: they go through the log, hold on all nodes, and \
-         survive restarts; anything else changes this node only, until it ends",
+        "`requirepass` and the other settings that configuration.md marks with \"all nodes\" go through the log and hold on all nodes; \
+         anything else changes this node only, until it ends",
     ),
     ("DELIFEQ", "is of Valkey 9.0"),
     ("EVAL", SCRIPTS),
@@ -373,7 +377,8 @@ Flags in the environment's `STEADFAST_SETTINGS` hold where neither says anything
 
 Values are Redis's: `yes` and `no`, and amounts of memory such as `256mb`. `CONFIG GET` tells what holds. `CONFIG SET` changes what is
 marked with **yes**, until the node ends or `CONFIG REWRITE` writes it into the file. What is marked with **all nodes** is a part of the
-replicated state: `CONFIG SET` on any node changes it on every one, and it survives restarts.
+replicated state: `CONFIG SET` on any node changes it on every one. [passwords-and-settings.md](passwords-and-settings.md) says when a start
+overrides it.
 ";
 
 /// A title, the head of a table, and what belongs there.

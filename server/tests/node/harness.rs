@@ -101,9 +101,15 @@ pub(crate) struct Node {
 impl Node {
     /// Starts a node on a port of its own; `more` are further arguments.
     pub(crate) fn start(dir: &Path, more: &[&str]) -> Self {
+        Self::start_with_file(None, dir, more)
+    }
+
+    /// Starts a node on a port of its own, with a config file if one is given.
+    pub(crate) fn start_with_file(file: Option<&PathBuf>, dir: &Path, more: &[&str]) -> Self {
         let port = free_port();
-        let mut arguments = vec!["server".to_owned(), "--port".to_owned(), port.to_string()];
-        arguments.push("--dir".to_owned());
+        let mut arguments = vec!["server".to_owned()];
+        arguments.extend(file.map(|file| file.display().to_string()));
+        arguments.extend(["--port".to_owned(), port.to_string(), "--dir".to_owned()]);
         arguments.push(dir.display().to_string());
         arguments.extend(more.iter().map(|&word| word.to_owned()));
         let child = Self::spawn(&arguments);
@@ -135,6 +141,17 @@ impl Node {
         let more = more.iter().map(|&word| word.to_owned());
         let arguments: Vec<String> = self.arguments.iter().cloned().chain(more).collect();
         self.child = Self::spawn(&arguments);
+    }
+
+    /// Kills it, and starts it with the same arguments and these.
+    pub(crate) fn kill_and_restart_with(&mut self, more: &[&str]) {
+        self.kill();
+        self.restart_once_with(more);
+    }
+
+    /// The id of its process.
+    pub(crate) fn process_id(&self) -> u32 {
+        self.child.id()
     }
 
     /// What it says on standard error when it must refuse to start again.

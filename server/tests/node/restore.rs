@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use crate::certificates::{Identity, authority};
 use crate::harness::{Client, Node, TempDir, free_port, refusal, said, steadfast, wait_for};
+use crate::logins::{admits, log_in};
 use crate::migration::rdb;
 
 const KEYS: usize = 3000;
@@ -70,8 +71,8 @@ fn check(node: &Node) {
     assert_eq!(said(&mut client, "DEL b"), "1");
 }
 
-/// Keys, users and settings come back into a new node, whose own limit of memory is too low for them, by its port or at its first start.
-/// What the node does not know is named.
+/// Keys, users and settings come back into a new node, by its port even if its own limit of memory is too low for them, or at its
+/// first start. What the node does not know is named.
 #[test]
 fn a_backup_comes_back_whole() {
     let dir = TempDir::new();
@@ -87,8 +88,7 @@ fn a_backup_comes_back_whole() {
 
     let volume = TempDir::new();
     write(&volume, "dump.rdb", &backup());
-    let node = Node::start(volume.path(), &[&["--import-redis", "supported"], &SMALL[..]].concat());
-    check(&node);
+    check(&Node::start(volume.path(), &["--import-redis", "supported"]));
 
     let other = Node::start(&dir.path().join("other"), &[]);
     let mut client = other.client();
@@ -97,6 +97,24 @@ fn a_backup_comes_back_whole() {
     assert!(is_whole && text.contains("6 users and settings"), "{text}");
     assert_eq!(said(&mut client, "DBSIZE"), KEYS.to_string());
     assert_eq!(said(&mut client, "ACL USERS"), "[default]");
+}
+
+/// A backup neither replaces the password of the node that it is restored into, nor overrides the flags of a first start.
+#[test]
+fn a_backup_does_not_bring_back_an_old_password() {
+    let (dir, volume) = (TempDir::new(), TempDir::new());
+    let flags = ["--import-redis", "supported", "--requirepass", "new", "--maxmemory", "50000000"];
+    let running = Node::start(&dir.path().join("data"), &flags);
+    log_in(&running, "new");
+    let file = write(&volume, "dump.rdb", &backup());
+    run(&["restore", &file, "--port", &running.port.to_string(), "-a", "new"]);
+    let started = Node::start(volume.path(), &flags);
+    for (node, maxmemory) in [(&running, "104857600"), (&started, "50000000")] {
+        let mut client = log_in(node, "new");
+        assert_eq!(said(&mut client, "ACL USERS"), "[bob default]");
+        assert_eq!(said(&mut client, "CONFIG GET maxmemory"), format!("[maxmemory {maxmemory}]"));
+        assert!(!admits(node, PASSWORD));
+    }
 }
 
 /// A node that is killed in the middle holds a part. The tool says so, and once it is run again all is there.

@@ -249,7 +249,7 @@ impl Model {
                 self.evict(pairs);
                 continue;
             }
-            if request.client == entry::NODE_ITSELF && calls.first().is_some_and(is_about_memory) {
+            if request.client == entry::NODE_ITSELF && calls.first().is_some_and(is_about_node) {
                 continue;
             }
             self.caller = Some(connection_of(parcel, &request));
@@ -469,10 +469,13 @@ impl Model {
     }
 }
 
-/// Whether a node reports which keys were read, or how much data a node can hold. The model needs neither.
-fn is_about_memory(call: &Argv) -> bool {
+/// Whether a node reports which keys were read, how much data it can hold, or what it was started with. The model needs none of these.
+fn is_about_node(call: &Argv) -> bool {
     let is = |at: usize, word: &[u8]| call.get(at).is_some_and(|own| own == word);
-    is(0, b"USED") || is(0, b"REMOVED") || is(0, b"CONFIG") && is(2, b"room-bytes")
+    is(0, b"USED")
+        || is(0, b"CONFIGURE")
+        || is(0, b"REMOVED")
+        || is(0, b"CONFIG") && is(2, b"room-bytes")
 }
 
 fn connection_of(parcel: &entry::Parcel<'_>, request: &entry::Request<'_>) -> ConnectionId {

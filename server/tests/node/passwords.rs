@@ -1,0 +1,127 @@
+//! One password for all nodes: setting, rotating and revoking it (docs/passwords-and-settings.md).
+
+use std::fs;
+
+use steadfast_core::acl::{hash_of_password, hex};
+
+use crate::harness::{Client, Node, TempDir, said, steadfast, words};
+use crate::logins::{assert_logins, log_in, run};
+use crate::three_nodes::Cluster;
+
+/// CONFIG SET at one node closes all of them. Only that node can show the password, and what the others show can be written back.
+#[test]
+fn config_set_requirepass_holds_on_all_nodes() {
+    let cluster = Cluster::start(&[]);
+    let mut clients: Vec<Client> = cluster.nodes.iter().map(|node| log_in(node, "")).collect();
+    run(&mut clients[0], "CONFIG SET requirepass secret");
+    assert_logins(&cluster.nodes, &["secret"], &[""]);
+    clients.iter_mut().for_each(|client| run(client, "SET connection stays"));
+    assert_eq!(said(&mut clients[0], "CONFIG GET requirepass"), "[requirepass secret]");
+    assert_eq!(said(&mut clients[1], "CONFIG GET requirepass"), "[requirepass (redacted)]");
+    run(&mut clients[1], "CONFIG SET requirepass (redacted)");
+    assert_logins(&cluster.nodes, &["secret"], &["", "(redacted)"]);
+    run(&mut clients[2], "CONFIG SET requirepass ");
+    assert_logins(&cluster.nodes, &[""], &[]);
+    assert_eq!(said(&mut clients[0], "CONFIG GET requirepass"), "[requirepass ]");
+}
+
+/// Each command that revokes a password in Redis revokes the one in the flags, on all nodes. The connection that sent it stays.
+#[test]
+fn every_revocation_holds_on_all_nodes() {
+    let cluster = Cluster::start(&["--requirepass", "old"]);
+    run(&mut log_in(&cluster.nodes[0], "old"), "ACL SETUSER admin on >a ~* +@all");
+    let hash = String::from_utf8(hex(&hash_of_password(b"old"))).expect("it is hexadecimal");
+    let by_hash = format!("ACL SETUSER default !{hash}");
+    let revocations = [
+        "CONFIG SET requirepass new",
+        "ACL SETUSER default resetpass",
+        "ACL SETUSER default <old",
+        &by_hash,
+        "ACL SETUSER default off",
+        "ACL SETUSER default reset on >new ~* +@all",
+    ];
+    for (line, node) in revocations.into_iter().zip(cluster.nodes.iter().cycle()) {
+        let mut client = log_in(node, "old");
+        run(&mut client, line);
+        assert_logins(&cluster.nodes, &["admin a"], &["", "old"]);
+        run(&mut client, "ACL SETUSER default on resetpass >old");
+    }
+}
+
+/// CLIENT KILL USER closes the user's connections to all nodes, but not the one that sent it.
+#[test]
+fn client_kill_user_reaches_all_nodes() {
+    let cluster = Cluster::start(&["--user", "bob", "on", ">b", "~*", "+@all"]);
+    let mut killed: Vec<Client> = cluster.nodes.iter().map(|node| log_in(node, "bob b")).collect();
+    let (mut killer, mut other) =
+        (log_in(&cluster.nodes[0], "bob b"), log_in(&cluster.nodes[1], ""));
+    assert_eq!(said(&mut killer, "CLIENT KILL USER bob"), "1");
+    killed.iter_mut().for_each(|client| assert!(client.call(&["GET", "key"]).is_err()));
+    run(&mut killer, "SET key 1");
+    run(&mut other, "SET key 2");
+}
+
+/// ACL LOAD of a file without `default` neither removes `requirepass` nor brings back the one in this node's flags.
+#[test]
+fn acl_load_leaves_requirepass_alone() {
+    let folder = TempDir::new();
+    let file = folder.path().join("users.acl").display().to_string();
+    fs::write(&file, "user bob on >b ~* +@all\n").expect("the directory is ours");
+    let cluster = Cluster::start(&["--aclfile", &file, "--requirepass", "old"]);
+    assert_logins(&cluster.nodes, &["old", "bob b"], &[""]);
+    run(&mut log_in(&cluster.nodes[0], "old"), "CONFIG SET requirepass new");
+    fs::write(&file, "").expect("the directory is ours");
+    run(&mut log_in(&cluster.nodes[1], "new"), "ACL LOAD");
+    assert_logins(&cluster.nodes, &["new"], &["", "old", "bob b"]);
+}
+
+/// A node that has missed a revocation may accept the old password, but the client neither writes nor stays connected.
+#[test]
+fn a_lagging_node_does_not_serve_a_revoked_password() {
+    let cluster = Cluster::start(&["--requirepass", "old"]);
+    assert_logins(&cluster.nodes, &["old"], &[]);
+    let mut admin = log_in(&cluster.nodes[0], "old");
+    cluster.nodes[2].pause();
+    // More than a socket holds, so the paused node has not received the revocation when the other nodes are paused.
+    let value = "v".repeat(1 << 20);
+    (0..16).for_each(|_| run(&mut admin, &format!("SET filler {value}")));
+    run(&mut admin, "CONFIG SET requirepass new");
+    run(&mut admin, &format!("SET filler {value}"));
+    cluster.nodes[..2].iter().for_each(Node::pause);
+    cluster.nodes[2].signal("CONT");
+    let mut late = Client::connect(cluster.nodes[2].port).expect("it listens");
+    run(&mut late, "AUTH old");
+    late.send(&["SET", "forbidden", "1"]).expect("the node reads");
+    cluster.nodes[..2].iter().for_each(|node| node.signal("CONT"));
+    let reply = late.receive().map(|reply| words(&reply));
+    assert!(!reply.as_ref().is_ok_and(|reply| reply == "OK"), "{reply:?}");
+    let mut client = log_in(&cluster.nodes[2], "new");
+    run(&mut client, "SET later 1");
+    assert_eq!(said(&mut client, "EXISTS forbidden"), "0");
+    assert!(late.call(&["GET", "later"]).is_err());
+}
+
+/// The documented rotation. After each step, the password that clients use then works on every node, and so does a health check.
+#[test]
+fn a_password_is_rotated_without_downtime() {
+    let mut cluster = Cluster::start(&["--requirepass", "old"]);
+    let check = |nodes: &[Node], accepted: &[&str], refused: &[&str]| {
+        assert_logins(nodes, accepted, refused);
+        let mut ping = steadfast(&["cli", "-p", &nodes[0].port.to_string(), "-e", "ping"]);
+        let output = ping.env("REDIS_PASSWORD", "old").env("REDISCLI_AUTH", accepted[0]).output();
+        assert_eq!(output.expect("the tool runs").stdout, b"PONG\n");
+    };
+    check(&cluster.nodes, &["old"], &["new"]);
+    let mut pooled = log_in(&cluster.nodes[2], "old");
+    run(&mut pooled, "ACL SETUSER default >new");
+    cluster.nodes[0].kill_and_restart_with(&[]);
+    check(&cluster.nodes, &["new", "old"], &[""]);
+    run(&mut pooled, "ACL SETUSER default <old");
+    cluster.nodes[0].kill_and_restart_with(&[]);
+    check(&cluster.nodes, &["new"], &["", "old"]);
+    for at in 0..2 {
+        cluster.nodes[at].kill_and_restart_with(&["--requirepass", "new"]);
+        check(&cluster.nodes, &["new"], &["", "old"]);
+        run(&mut pooled, "SET connection stays");
+    }
+}

@@ -1,0 +1,110 @@
+//! Other users of the machine find no password in the process list, in errors or on disk, and cannot read the data.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Stdio;
+
+use crate::harness::{Node, TempDir, refusal, steadfast, wait_for};
+use crate::logins::{log_in, run};
+
+fn mode(path: &Path) -> u32 {
+    fs::metadata(path).expect("the file exists").permissions().mode() & 0o7777
+}
+
+fn set_mode(path: &Path, mode: u32) {
+    fs::set_permissions(path, Permissions::from_mode(mode)).expect("the file is ours");
+}
+
+/// The server's title is its address, and a tool hides arguments that hold a password.
+#[cfg(target_os = "linux")]
+#[test]
+fn the_process_title_holds_no_password() {
+    let title =
+        |id: u32| fs::read_to_string(format!("/proc/{id}/cmdline")).expect("the process runs");
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &["--requirepass", "hunter2", "--masterauth", "hunter3"]);
+    log_in(&node, "hunter2");
+    let expected = format!("{}\x00127.0.0.1:{}", env!("CARGO_BIN_EXE_steadfast"), node.port);
+    assert_eq!(title(node.process_id()).trim_end_matches('\0'), expected);
+
+    let mut tool =
+        steadfast(&["cli", "-p", &node.port.to_string(), "-a", "hunter2", "BLPOP", "list", "0"]);
+    let mut tool = tool.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the tool runs");
+    wait_for("the tool hides its arguments", || title(tool.id()).contains("hidden").then_some(()));
+    assert!(!title(tool.id()).contains("hunter"));
+    drop(node);
+    tool.wait().expect("it ends with its connection");
+}
+
+/// A mistake near a password is reported without the password.
+#[test]
+fn errors_at_the_start_quote_no_password() {
+    let dir = TempDir::new();
+    let file = dir.path().join("redis.conf").display().to_string();
+    for text in [
+        "requirepass=hunter2",
+        "requirepass two hunter2",
+        "appendonly yes requirepass hunter2",
+        "user bob on hunter2",
+        "user bob on >two hunter2",
+        "user bob (>hunter2)",
+        "rename-command nope hunter2",
+    ] {
+        fs::write(&file, text).expect("the directory is ours");
+        let error = refusal(&["server", &file]);
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+}
+
+/// New and existing data directories become private. A shared one keeps its mode. The files are private in all, and hold no password.
+#[test]
+fn the_data_directory_is_private() {
+    for (before, has_socket, expected) in [
+        (None, false, 0o700),
+        (Some(0o755), false, 0o700),
+        (Some(0o755), true, 0o711),
+        (Some(0o1777), false, 0o1777),
+    ] {
+        let folder = TempDir::new();
+        let dir = folder.path().join("data");
+        if let Some(before) = before {
+            fs::create_dir(&dir).expect("the directory is ours");
+            set_mode(&dir, before);
+        }
+        let socket =
+            if has_socket { dir.join("socket").display().to_string() } else { String::new() };
+        let mut node = Node::start(&dir, &["--requirepass", "hunter2", "--unixsocket", &socket]);
+        let mut client = log_in(&node, "hunter2");
+        run(&mut client, "CONFIG SET requirepass hunter3");
+        run(&mut client, "SAVE");
+        node.kill();
+        assert_eq!(mode(&dir), expected);
+        let paths = fs::read_dir(&dir).expect("it exists").flatten().map(|entry| entry.path());
+        for path in paths.filter(|path| path.is_file()) {
+            assert_eq!(mode(&path), 0o600, "{}", path.display());
+            let bytes = fs::read(&path).expect("the file is ours");
+            assert!(!bytes.windows(6).any(|part| part == b"hunter"), "{}", path.display());
+        }
+    }
+}
+
+/// CONFIG REWRITE and ACL SAVE keep the permissions of their files, and the former does not make the flag `--reapply-config` permanent.
+#[test]
+fn saved_files_keep_their_permissions() {
+    let dir = TempDir::new();
+    let (config, users) = (dir.path().join("redis.conf"), dir.path().join("users.acl"));
+    for (path, mode) in [(&config, 0o600), (&users, 0o640)] {
+        fs::write(path, "").expect("the directory is ours");
+        set_mode(path, mode);
+    }
+    let flags = ["--aclfile", "users.acl", "--reapply-config"];
+    let node = Node::start_with_file(Some(&config), dir.path(), &flags);
+    let mut client = log_in(&node, "");
+    for line in ["CONFIG SET requirepass secret", "CONFIG REWRITE", "ACL SAVE"] {
+        run(&mut client, line);
+    }
+    assert_eq!((mode(&config), mode(&users)), (0o600, 0o640));
+    let text = fs::read_to_string(&config).expect("it was rewritten");
+    assert!(text.contains("requirepass secret") && !text.contains("reapply-config"), "{text}");
+}

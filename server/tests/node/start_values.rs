@@ -1,0 +1,195 @@
+//! What a start does with the replicated values of its flags and files (docs/passwords-and-settings.md), on one node and on three.
+
+use std::fs;
+
+use crate::harness::{Client, Node, TempDir, free_port, said, steadfast, wait_for};
+use crate::logins::{admits, assert_logins, log_in, run};
+use crate::three_nodes::Cluster;
+
+/// Runs a test on a single node and on three, which have started without further flags.
+fn on_one_and_three(test: impl Fn(&mut [Node])) {
+    let (dir, mut cluster) = (TempDir::new(), Cluster::start(&[]));
+    for nodes in [&mut [Node::start(dir.path(), &[])][..], &mut cluster.nodes] {
+        assert_logins(nodes, &[""], &[]);
+        test(nodes);
+    }
+}
+
+/// Restarts the first node with these flags, and waits until it has started.
+fn restart_first(nodes: &mut [Node], flags: &[&str]) {
+    nodes[0].kill_and_restart_with(flags);
+    admits(&nodes[0], "");
+}
+
+fn assert_setting(nodes: &[Node], name: &str, value: &str) {
+    for node in nodes {
+        let shown = said(&mut log_in(node, ""), &format!("CONFIG GET {name}"));
+        assert_eq!(shown, format!("[{name} {value}]"));
+    }
+}
+
+/// Changed flags hold on all nodes, a removed flag restores the default, and a setting that no flag ever stated stays.
+#[test]
+fn changed_and_removed_settings_hold() {
+    on_one_and_three(|nodes| {
+        restart_first(nodes, &["--maxmemory", "16000000", "--maxmemory-policy", "allkeys-lru"]);
+        assert_setting(nodes, "maxmemory-policy", "allkeys-lru");
+        run(&mut log_in(&nodes[0], ""), "CONFIG SET lfu-log-factor 3");
+        restart_first(nodes, &["--maxmemory", "512000000", "--notify-keyspace-events", "Ex"]);
+        assert_setting(nodes, "maxmemory", "512000000");
+        assert_setting(nodes, "maxmemory-policy", "noeviction");
+        assert_setting(nodes, "notify-keyspace-events", "xE");
+        assert_setting(nodes, "lfu-log-factor", "3");
+    });
+}
+
+/// An unchanged flag undoes CONFIG SET on a single node. In a cluster it does so only with `--reapply-config`.
+#[test]
+fn an_unchanged_flag_wins_only_on_a_single_node() {
+    on_one_and_three(|nodes| {
+        let flags = ["--maxmemory", "16000000"];
+        restart_first(nodes, &flags);
+        run(&mut log_in(&nodes[0], ""), "CONFIG SET maxmemory 32000000");
+        assert_eq!(said(&mut log_in(&nodes[0], ""), "SAVE"), "OK"); // the next start reads its record from a snapshot
+        restart_first(nodes, &flags);
+        assert_setting(nodes, "maxmemory", if nodes.len() == 1 { "16000000" } else { "32000000" });
+        restart_first(nodes, &[flags[0], flags[1], "--reapply-config"]);
+        assert_setting(nodes, "maxmemory", "16000000");
+    });
+}
+
+/// An ACL file closes an open server, and an edit revokes what it no longer lists, even if only ACL SAVE had put it there.
+#[test]
+fn the_acl_file_holds_after_a_restart() {
+    on_one_and_three(|nodes| {
+        let folder = TempDir::new();
+        let file = folder.path().join("users.acl").display().to_string();
+        let restart_with = |nodes: &mut [Node], users: &str| {
+            fs::write(&file, format!("user default off\n{users}")).expect("the directory is ours");
+            restart_first(nodes, &["--aclfile", &file]);
+        };
+        restart_with(nodes, "user app on >leaked ~* +@all\nuser former on >x ~* +@all\n");
+        assert_logins(nodes, &["app leaked", "former x"], &[""]);
+        let fresh = "user app on >fresh ~* +@all\n";
+        restart_with(nodes, fresh);
+        assert_logins(nodes, &["app fresh"], &["", "app leaked", "former x"]);
+
+        let mut client = log_in(&nodes[0], "app fresh");
+        for line in ["ACL SETUSER saved on >y ~* +@all", "ACL SAVE", "SET committed 1"] {
+            run(&mut client, line);
+        }
+        restart_with(nodes, fresh);
+        assert_logins(nodes, &["app fresh"], &["saved y"]);
+    });
+}
+
+/// A changed password replaces the old one, a new user leaves it alone, and without the flag there is none.
+#[test]
+fn requirepass_follows_the_flags() {
+    on_one_and_three(|nodes| {
+        restart_first(nodes, &["--requirepass", "old"]);
+        assert_logins(nodes, &["old"], &[""]);
+        restart_first(nodes, &["--requirepass", "new", "--user", "bob", "on", ">b", "~*", "+@all"]);
+        assert_logins(nodes, &["new", "bob b"], &["", "old"]);
+        restart_first(nodes, &[]);
+        assert_logins(nodes, &[""], &["bob b"]);
+    });
+}
+
+/// The command line gets an operator back in, whatever has happened to `default`. Other users stay.
+#[test]
+fn reapply_config_ends_a_lockout() {
+    on_one_and_three(|nodes| {
+        let mut client = log_in(&nodes[0], "");
+        run(&mut client, "ACL SETUSER app on >a ~* +@all");
+        run(&mut client, "ACL SETUSER default reset");
+        restart_first(nodes, &[]);
+        assert_logins(nodes, &["app a"], &[""]);
+        restart_first(nodes, &["--requirepass", "known", "--reapply-config"]);
+        assert_logins(nodes, &["known", "app a"], &[""]);
+    });
+}
+
+/// What CONFIG REWRITE writes is no change to the next start, and a later edit of `requirepass` in that file is one.
+#[test]
+fn a_rewritten_file_can_be_edited() {
+    let (folder, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
+    let members =
+        format!("1=127.0.0.1:{},2=127.0.0.1:{},3=127.0.0.1:{}", ports[0], ports[1], ports[2]);
+    let file = folder.path().join("redis.conf");
+    fs::write(&file, "requirepass first\n").expect("the directory is ours");
+    let mut nodes = ["1", "2", "3"].map(|id| {
+        let flags = ["--node-id", id, "--cluster", &members];
+        Node::start_with_file((id == "1").then_some(&file), &folder.path().join(id), &flags)
+    });
+    let mut client = log_in(&nodes[0], "first");
+    for line in ["CONFIG SET requirepass second", "CONFIG REWRITE", "CONFIG SET requirepass third"]
+    {
+        run(&mut client, line);
+    }
+    restart_first(&mut nodes, &[]);
+    assert_logins(&nodes, &["third"], &["first", "second"]);
+    let text = fs::read_to_string(&file).expect("it was rewritten");
+    fs::write(&file, text.replace("second", "fourth")).expect("the directory is ours");
+    restart_first(&mut nodes, &[]);
+    assert_logins(&nodes, &["fourth"], &["second", "third"]);
+}
+
+/// Without a majority a member serves no client and records nothing. It applies its change once there is one, also after another restart.
+#[test]
+fn a_change_waits_for_a_majority() {
+    let mut cluster = Cluster::start(&["--requirepass", "old"]);
+    assert_logins(&cluster.nodes, &["old"], &[]);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let port = cluster.nodes[0].port;
+    let restart = |node: &mut Node| {
+        node.kill_and_restart_with(&["--requirepass", "new"]);
+        let mut early = wait_for("it listens", || Client::connect(port).ok());
+        for (line, expected) in [
+            ("AUTH old", "-LOADING"),
+            ("HELLO 3 AUTH default old", "-LOADING"),
+            ("RESET", "RESET"),
+            ("INFO", "-NOAUTH"),
+            ("HELLO 3", "-NOAUTH"),
+        ] {
+            let reply = said(&mut early, line);
+            assert!(reply.starts_with(expected), "{line}: {reply}");
+        }
+        early
+    };
+    restart(&mut cluster.nodes[0]);
+    let mut early = restart(&mut cluster.nodes[0]);
+    cluster.nodes[1..].iter_mut().for_each(Node::restart);
+    assert_logins(&cluster.nodes, &["new"], &["", "old"]);
+    assert!(said(&mut early, "GET key").starts_with("-NOAUTH"));
+}
+
+/// A joining node adopts the cluster's values and warns. Its later changes count like those of any member.
+#[test]
+fn a_joining_node_adopts_the_values_of_the_cluster() {
+    let (cluster, folder) = (Cluster::start(&["--requirepass", "shared"]), TempDir::new());
+    assert_logins(&cluster.nodes, &["shared"], &[]);
+    let (log, member) = (folder.path().join("log"), format!("4=127.0.0.1:{}", free_port()));
+    let own = [
+        "--requirepass",
+        "hunter2",
+        "--maxmemory",
+        "7000000",
+        "--logfile",
+        &log.display().to_string(),
+    ];
+    let flags = [&["--node-id", "4", "--cluster", &member, "--join"], &own[..]].concat();
+    let mut joined = [Node::start(&folder.path().join("data"), &flags)];
+    let port = cluster.nodes[0].port.to_string();
+    let added = steadfast(&["cluster", "add", &member, "--port", &port, "-a", "shared"]).output();
+    let added = added.expect("the tool runs");
+    assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
+    assert_logins(&joined, &["shared"], &["", "hunter2"]);
+    let text = fs::read_to_string(&log).expect("the node logs");
+    assert!(text.contains("# maxmemory is `0` in this cluster, not `7000000`"), "{text}");
+    assert!(text.contains("(requirepass)") && !text.contains("hunter2"), "{text}");
+
+    restart_first(&mut joined, &["--maxmemory", "9000000"]);
+    let shown = said(&mut log_in(&cluster.nodes[0], "shared"), "CONFIG GET maxmemory");
+    assert_eq!(shown, "[maxmemory 9000000]");
+}
