@@ -1,5 +1,6 @@
 # Three nodes in the place of docker-compose.redis.yml's one: clients go on with `redis`, which is any of them, while one is away.
 # docs/operating.md tells how to run them, and how to upgrade them without a pause.
+# The nodes generate the secret by which they authenticate each other; docs/membership.md tells how to set your own.
 
 x-node: &node
   image: steadfast

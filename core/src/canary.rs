@@ -83,6 +83,8 @@ pub enum Canary {
     WipedNodeTaken,
     /// A node that is named alone forms a cluster without having listened whether one knows it.
     FoundsUnheard,
+    /// A node does not store the generated cluster secret with the record of its cluster.
+    ClusterSecretNotStored,
     /// A leader whose newest snapshot can't be read waits until another is due anyhow. (This one was real; seed 13258 showed it at
     /// commit b527f01.)
     UnreadableSnapshotKept,

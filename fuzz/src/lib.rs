@@ -1,6 +1,8 @@
 //! Fuzz targets as plain functions over bytes. `fuzz_targets` hands them to libFuzzer; `tests/replay.rs` runs them on stable.
 //! Each panics when a decoder says something it must not.
 
+mod peers;
+
 use std::collections::BTreeMap;
 
 use steadfast_core::entry::{self, Part};
@@ -12,6 +14,8 @@ use steadfast_replication::storage::recover_from_bytes;
 use steadfast_server::redis_files::{Input, Item, RdbReader, next_command};
 use steadfast_server::resp::{Decoded, Decoder, Limits, read_reply};
 use steadfast_server::surroundings::LuaSurroundings;
+
+pub use peers::peer_handshake;
 
 const LIMITS: Limits = Limits { bulk_bytes_max: 1 << 16, request_bytes_max: 1 << 18 };
 
@@ -171,6 +175,7 @@ pub fn examples(target: &str) -> Vec<Vec<u8>> {
             b"*1\r\n$4\r\nPING\r\n*0\r\n*2\r\n$3\r\nGET\r\n$0\r\n\r\n".to_vec(),
         ],
         "entry_decode" => vec![payload, batch],
+        "peer_handshake" => peers::examples(),
         "log_recover" => example_log().into_values().collect(),
         "snapshot_decode" => {
             let mut machine = StateMachine::new();

@@ -77,3 +77,9 @@ fn redis_files() {
 fn snapshot_decode() {
     replay("snapshot_decode", steadfast_fuzz::snapshot_decode);
 }
+
+/// No bytes from a peer without the cluster secret can panic a node or pass as a proof.
+#[test]
+fn peer_handshake() {
+    replay("peer_handshake", steadfast_fuzz::peer_handshake);
+}

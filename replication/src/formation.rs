@@ -4,6 +4,9 @@
 //! once it has heard from every initial member and all of them were forming too; then it writes down who they were, storage ids
 //! and all. Whoever hears of that record and finds its own storage id in it joins by the same record. Whoever finds another
 //! storage id in its own place knows that its disk is not the one that joined: it never forms and never votes.
+//!
+//! A peer counts as heard only if it has proven the cluster secret and has the same list. Without a configured secret, the member with the
+//! lowest id generates one as soon as all others have said that they have the same list and no secret either.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +14,7 @@ use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
 
 use crate::roster::Roster;
+use crate::secret::HOW_TO_PROVIDE;
 
 /// A member of the initial list.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -100,6 +104,24 @@ pub enum Heard {
     },
 }
 
+/// What a peer says about itself in a handshake that does not count as hearing it. A claim can delay a cluster, but never form one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Claim {
+    /// It is forming with the same list, and has no secret yet.
+    AwaitsSecret,
+    /// It is forming with the same list, and will send this node the generated secret.
+    OffersSecret,
+    /// It is forming, and the two nodes have no secret in common.
+    OtherSecret,
+    /// It is forming with another list. The message shows both lists.
+    OtherList(String),
+    /// It belongs to a cluster whose secret this node does not have.
+    InCluster {
+        /// Whether that cluster has a member with this node's id.
+        lists_this_node: bool,
+    },
+}
+
 /// Why a cluster does not take a node for a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
@@ -141,9 +163,16 @@ pub struct Forming {
     joins: bool,
     /// What each peer said last, and whether that was in the age before this one.
     heard: BTreeMap<u64, (Heard, bool)>,
+    /// Each peer's last claim, and whether that was in the age before this one.
+    claims: BTreeMap<u64, (Claim, bool)>,
+    has_secret: bool,
     /// Ages that began without anything heard.
     quiet_ages: u32,
 }
+
+/// Claims of nodes outside the list are dropped beyond this number, because an unauthenticated peer can give any id.
+const CLAIMS_MAX: usize = 64;
+const LISTS_THIS_NODE: Claim = Claim::InCluster { lists_this_node: true };
 
 /// A whole age of silence lies between two.
 const QUIET_AGES: u32 = 2;
@@ -152,11 +181,46 @@ impl Forming {
     /// `members` are the ids of the initial list, the own one included. A node that `joins` forms no cluster, and listens to anybody's.
     pub fn new(node_id: u64, storage_id: u128, mut members: Vec<u64>, joins: bool) -> Self {
         members.sort_unstable();
-        Self { node_id, storage_id, members, joins, heard: BTreeMap::new(), quiet_ages: 0 }
+        let (heard, claims) = (BTreeMap::new(), BTreeMap::new());
+        Self {
+            node_id,
+            storage_id,
+            members,
+            joins,
+            heard,
+            claims,
+            has_secret: false,
+            quiet_ages: 0,
+        }
+    }
+
+    /// Notes that this node has a secret, configured or generated.
+    pub fn set_has_secret(&mut self) {
+        self.has_secret = true;
+    }
+
+    /// Whether this node is the one to generate the secret for several nodes, and all others wait for it.
+    pub fn is_to_generate_secret(&self) -> bool {
+        let awaits = |peer| matches!(self.claims.get(peer), Some((Claim::AwaitsSecret, _)));
+        let [first, others @ ..] = &self.members[..] else { return false };
+        *first == self.node_id
+            && !others.is_empty()
+            && others.iter().all(awaits)
+            && self.other_list().is_none()
+    }
+
+    /// Notes the claim of a peer that does not count as heard.
+    pub fn hear_claim(&mut self, peer: u64, claim: Claim) {
+        let has_room = self.claims.len() < CLAIMS_MAX || self.claims.contains_key(&peer);
+        if peer != self.node_id && (has_room || self.members.contains(&peer)) {
+            self.claims.insert(peer, (claim, false));
+            self.quiet_ages = 0;
+        }
     }
 
     /// A peer said what it is.
     pub fn hear(&mut self, peer: u64, heard: Heard) -> Verdict {
+        self.claims.remove(&peer);
         let is_of_a_cluster = !matches!(heard, Heard::Forming(_));
         let counts =
             self.joins || self.members.contains(&peer) || self.founds_alone() && is_of_a_cluster;
@@ -174,7 +238,11 @@ impl Forming {
         if !self.founds_alone() {
             self.heard.retain(|_, (_, old)| !std::mem::replace(old, true));
         }
-        if self.heard.is_empty() {
+        let founds_alone = self.founds_alone();
+        self.claims.retain(|_, (claim, old)| {
+            founds_alone && *claim == LISTS_THIS_NODE || !std::mem::replace(old, true)
+        });
+        if self.heard.is_empty() && self.claims.is_empty() {
             self.quiet_ages = self.quiet_ages.saturating_add(1);
         }
         self.verdict()
@@ -200,20 +268,32 @@ impl Forming {
             Some((peer, (Heard::Formed { record, roster }, _))) => {
                 return self.join(*peer, record, roster);
             }
+            Some((peer, (Heard::Excluded { why: Exclusion::Unknown, voters, .. }, _))) => {
+                let text = self.shut_out(*peer, Exclusion::Unknown);
+                return Verdict::Wait(format!("{text}. That cluster has the voters {voters:?}"));
+            }
             Some((peer, (Heard::Excluded { why, .. }, _))) => {
                 return Verdict::Wait(self.shut_out(*peer, *why));
             }
             _ => {}
         }
-        if self.joins {
-            return Verdict::Wait(self.waits_to_be_added());
+        if let Some(text) = self.other_list() {
+            return Verdict::Wait(text.to_owned());
         }
+        if self.joins {
+            return Verdict::Wait(
+                self.secret_problem().unwrap_or_else(|| self.waits_to_be_added()),
+            );
+        }
+        self.form_with_all()
+    }
+
+    /// Forms the cluster if all initial members have been heard.
+    fn form_with_all(&self) -> Verdict {
         let has_listened = self.quiet_ages >= QUIET_AGES || is_planted(Canary::FoundsUnheard);
         if self.founds_alone() && !has_listened {
-            return Verdict::Wait(
-                "this node has an empty disk, and listens for a moment whether a cluster knows it before it begins one of its own"
-                    .to_owned(),
-            );
+            let listens = "this node has an empty disk, and listens for a moment whether a cluster knows it before it begins one of its own";
+            return Verdict::Wait(self.secret_problem().unwrap_or_else(|| listens.to_owned()));
         }
         let mut members = BTreeMap::from([(self.node_id, self.storage_id)]);
         for (peer, (heard, _)) in &self.heard {
@@ -221,20 +301,57 @@ impl Forming {
                 members.insert(*peer, *storage_id);
             }
         }
-        let missing: Vec<String> = self
-            .members
-            .iter()
-            .filter(|id| !members.contains_key(id))
-            .map(u64::to_string)
-            .collect();
         let majority = members.len() * 2 > self.members.len();
-        if missing.is_empty() || majority && is_planted(Canary::FormsByMajority) {
-            Verdict::Form(Record { members }, Roster::default())
-        } else {
-            Verdict::Wait(format!(
+        if members.len() == self.members.len() || majority && is_planted(Canary::FormsByMajority) {
+            return Verdict::Form(Record { members }, Roster::default());
+        }
+        let is_missing = |id: &&u64| !members.contains_key(id) && !self.claims.contains_key(id);
+        let missing: Vec<String> =
+            self.members.iter().filter(is_missing).map(u64::to_string).collect();
+        Verdict::Wait(match self.secret_problem() {
+            Some(text) => text,
+            None if missing.is_empty() => {
+                "the nodes are sharing a generated cluster secret".to_owned()
+            }
+            None => format!(
                 "this node has an empty disk and waits for node {} to form a cluster: all of them must be heard from once",
                 missing.join(" and ")
-            ))
+            ),
+        })
+    }
+
+    /// The message about a peer that is forming with another list, if there is one.
+    fn other_list(&self) -> Option<&str> {
+        self.claims.values().find_map(|(claim, _)| match claim {
+            Claim::OtherList(text) => Some(text.as_str()),
+            _ => None,
+        })
+    }
+
+    /// The message about a peer with which this node has no secret in common, if there is one.
+    fn secret_problem(&self) -> Option<String> {
+        let weight = |claim: &Claim| match claim {
+            Claim::InCluster { lists_this_node } => 2 + u8::from(*lists_this_node),
+            Claim::OtherSecret => 1,
+            Claim::AwaitsSecret | Claim::OffersSecret | Claim::OtherList(_) => 0,
+        };
+        let (&peer, (claim, _)) = self.claims.iter().max_by_key(|(_, (claim, _))| weight(claim))?;
+        match claim {
+            // A member stores the secret before the cluster lists it, so a disk without one is not that member's.
+            Claim::InCluster { lists_this_node: true } if !self.has_secret => {
+                Some(self.shut_out(peer, Exclusion::Replaced))
+            }
+            Claim::InCluster { lists_this_node: false } if !self.joins => {
+                Some(self.shut_out(peer, Exclusion::Unknown))
+            }
+            Claim::InCluster { .. } => Some(format!(
+                "node {peer} belongs to a cluster whose secret this node does not have: {HOW_TO_PROVIDE}"
+            )),
+            Claim::OtherSecret => Some(format!(
+                "node {peer} and this node do not have the same cluster secret. No cluster has been formed: start all nodes with the \
+                 same --cluster-secret-file or STEADFAST_CLUSTER_SECRET, or all with neither and with empty directories"
+            )),
+            Claim::AwaitsSecret | Claim::OffersSecret | Claim::OtherList(_) => None,
         }
     }
 
@@ -270,11 +387,16 @@ impl Forming {
     }
 
     fn waits_to_be_added(&self) -> String {
-        format!(
+        let text = format!(
             "this node is new and waits to be added to a cluster: steadfast cluster add {}=host:port, asked of a node of the cluster, with \
              the host and the peer port of this one",
             self.node_id
-        )
+        );
+        if self.has_secret {
+            text
+        } else {
+            format!("{text}. First it needs the cluster secret: {HOW_TO_PROVIDE}")
+        }
     }
 
     fn shut_out(&self, peer: u64, why: Exclusion) -> String {
@@ -289,8 +411,10 @@ impl Forming {
                 )
             }
             Exclusion::Unknown => format!(
-                "node {peer} belongs to a cluster that does not know node {own}: check --node-id and --cluster; a new node is \
-                 started with --join and added with `steadfast cluster add`"
+                "node {peer} belongs to a cluster that does not know node {own}, whose --cluster names the nodes {:?}: check --node-id \
+                 and --cluster of both. If node {peer} formed that cluster by mistake, restart it with an empty directory. A new node \
+                 is started with --join and added with `steadfast cluster add`",
+                self.members
             ),
             Exclusion::Removed => removed(own),
         }

@@ -12,6 +12,7 @@ pub mod gateway;
 pub mod node;
 pub mod ports;
 pub mod roster;
+pub mod secret;
 pub mod storage;
 pub mod transport;
 pub mod wire;

@@ -85,7 +85,7 @@ pub trait Disk: Send + Sync + 'static {
     fn read_for(&self) -> Option<Duration> {
         None
     }
-    /// A name for a new data directory that nobody can guess: 128 bits of the system's entropy. None if all that is drawn has to
+    /// 128 fresh bits of the system's entropy, for the storage id, the cluster secret and nonces. None if all that is drawn has to
     /// come from the seed, as in a simulation.
     fn draw_id(&self) -> Option<u128> {
         None

@@ -260,9 +260,17 @@ pub struct BackupArgs {
 /// What `steadfast cluster` can do.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ClusterAction {
-    /// Print the nodes, who leads, and how far each is. Fails if the cluster is not healthy: nobody leads, two say that they do, or states
-    /// differ.
-    Status,
+    /// Print the nodes and the health of the cluster. Exits with 0 if it is healthy, 1 if degraded, 2 if critical and 3 if unknown.
+    Status {
+        /// Print one JSON object instead of the table.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Print the cluster secret, which a new node needs. Run it on a member; the node may be running.
+    Secret {
+        /// The member's data directory.
+        dir: String,
+    },
     /// Have the given node lead.
     Transfer {
         /// Its id in --cluster.
@@ -270,7 +278,10 @@ pub enum ClusterAction {
     },
     /// Have another node lead than the one that does.
     Stepdown,
-    /// Add a new node, which was started with --join: it learns, and votes once it has caught up.
+    /// Add a new node, which was started with --join and the cluster secret: it learns, and votes once it has caught up.
+    ///
+    /// `steadfast cluster secret DIR` prints the secret on a member. Give it to the new node with --cluster-secret-file or in the
+    /// environment variable STEADFAST_CLUSTER_SECRET.
     Add {
         /// Its id, never used before, and where its peers reach it: 4=host:port.
         node: String,
@@ -288,7 +299,7 @@ pub enum ClusterAction {
         /// Its id.
         node: u64,
     },
-    /// Put a new node, which was started with --join, in the place of another one, which may be lost.
+    /// Put a new node, which was started with --join and the cluster secret, in the place of another one, which may be lost.
     Replace {
         /// The id of the one that goes.
         old: u64,

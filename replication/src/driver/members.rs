@@ -8,11 +8,12 @@ use steadfast_core::mark::{self, Mark};
 use super::{ReplicationConfig, Running};
 use crate::electorate::Electorate;
 use crate::event::Input;
-use crate::formation::{Exclusion, Heard, Member};
+use crate::formation::{Claim, Exclusion, Heard, Member};
 use crate::gateway::{KnownMember, MembershipChange};
 use crate::node::Change;
 use crate::ports::{Clock, Net};
 use crate::roster::{Goal, Listed, Roster};
+use crate::secret::{ClusterSecret, HOW_TO_PROVIDE};
 use crate::storage::{Barred, Damage, LogRequest, Rejoin};
 
 /// Beats for which a new node is called before it is given up.
@@ -59,12 +60,15 @@ pub(super) struct Standing {
     has_founded: bool,
     /// An operator has said that this directory is the one to keep, whatever others know.
     is_adopted: bool,
+    /// The cluster secret from the node's settings; empty if they name none.
+    configured_secret: ClusterSecret,
 }
 
 impl Standing {
     pub(super) fn at_start(config: &ReplicationConfig, is_new: bool) -> Self {
         let has_founded = is_new && !config.joins && config.members.len() == 1;
-        Self { has_founded, is_adopted: config.adopt_copy, ..Self::default() }
+        let configured_secret = config.secret.clone();
+        Self { has_founded, is_adopted: config.adopt_copy, configured_secret, ..Self::default() }
     }
 }
 
@@ -118,6 +122,45 @@ impl<N: Net, C: Clock> Running<N, C> {
             }
         }
         Ok(())
+    }
+
+    /// Handles a peer that has not proven the cluster secret.
+    pub(super) fn take_claim(
+        &mut self,
+        peer: u64,
+        claim: &Claim,
+        was_dialled: bool,
+    ) -> Result<(), String> {
+        let is_new_node = |new: &mut Courted| was_dialled && new.member.id == peer;
+        if let Some(new) = self.standing.courted.take_if(is_new_node) {
+            let Member { id, host, port } = &new.member;
+            let text = format!(
+                "node {id} at {host}:{port} does not have this cluster's secret. It needs --join, an empty directory and the secret: \
+                 {HOW_TO_PROVIDE}. Nothing was changed."
+            );
+            tracing::warn!("{text}");
+            self.status.refuse_change(new.ticket, &text);
+            self.dial();
+            return Ok(());
+        }
+        // A node that lost a generated secret with its disk cannot verify the members of its old cluster, and must not serve beside them.
+        let may_have_lost_its_disk = self.standing.has_founded
+            && self.standing.configured_secret.is_empty()
+            && self.roster.version() == 0;
+        if may_have_lost_its_disk && *claim == (Claim::InCluster { lists_this_node: true }) {
+            return self.outgrow();
+        }
+        Ok(())
+    }
+
+    /// Replaces the stored secret by the configured one, which a member has just accepted. A wrong one is therefore never stored.
+    pub(super) fn store_configured_secret(&mut self) -> Result<(), String> {
+        let configured = &self.standing.configured_secret;
+        if configured.is_empty() || *configured == self.meta.secret || self.log.is_closed() {
+            return Ok(());
+        }
+        self.meta.secret = configured.clone();
+        self.save_meta(false)
     }
 
     /// A voter says that this node is no member any more, and that its own log knows that for ever. The word of most of them is needed:
@@ -330,8 +373,8 @@ impl<N: Net, C: Clock> Running<N, C> {
         if courted.beats == 0 {
             let Member { id, host, port } = &courted.member;
             let text = format!(
-                "nobody answers as the new node {id} at {host}:{port}: start it there with --node-id {id}, --join and an empty directory. \
-                 Nothing was changed."
+                "nobody answers as the new node {id} at {host}:{port}: start it there with --node-id {id}, --join, an empty directory and \
+                 the cluster secret, which `steadfast cluster secret DIR` prints on a member. Nothing was changed."
             );
             tracing::warn!("{text}");
             self.status.refuse_change(courted.ticket, &text);

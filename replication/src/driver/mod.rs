@@ -5,6 +5,7 @@
 //! Contract: figures in `Status` are published before any message that relies on them; nothing here waits for the event loop.
 
 mod divergence;
+mod forming;
 mod holders;
 mod log_link;
 mod members;
@@ -12,7 +13,7 @@ mod open;
 mod outbound;
 mod underway;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -23,17 +24,17 @@ use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::durations::Durations;
-use crate::electorate::Electorate;
 use crate::event::{Input, Output};
-use crate::formation::{Forming, Member, Record, Verdict};
+use crate::formation::{Member, Record};
 use crate::gateway::{Intake, Outlet, PARCEL_BYTES_MAX, Role, Status};
 use crate::node::{Node, NodeConfig, NodeStart};
 use crate::ports::{Clock, Net};
 use crate::roster::Roster;
+use crate::secret::{ClusterSecret, Random};
 use crate::storage::{
     Entries, LogConfig, LogDone, LogRequest, NodeMeta, PIECES_MAX, Piece, Reading, Rejoin,
 };
-use crate::transport::{Identity, Links, PeerEvent};
+use crate::transport::{Admission, Identity, Links, PeerEvent};
 use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
 
 use log_link::LogLink;
@@ -61,6 +62,8 @@ pub struct ReplicationConfig {
     pub members: Vec<Member>,
     /// Whether a node with an empty directory waits to be added to a cluster, and forms none.
     pub joins: bool,
+    /// The configured cluster secret. If it is empty, the node uses the stored one, which is generated when the cluster forms.
+    pub secret: ClusterSecret,
     /// Where clients find this node, `host:port`; empty to say nothing. All nodes learn it.
     pub announced: String,
     /// The log.
@@ -103,6 +106,7 @@ pub struct ReplicationConfig {
 pub struct Driver {
     config: ReplicationConfig,
     meta: NodeMeta,
+    random: Random,
     /// Who is a member, by what is written down.
     roster: Roster,
     start: NodeStart,
@@ -287,9 +291,10 @@ impl Driver {
                 )
             })?);
         }
-        let initial: BTreeSet<u64> = self.config.members.iter().map(|member| member.id).collect();
-        let initial = (!self.config.joins && initial.len() > 1).then_some(initial);
-        let mut links = Links::start(net, clock, self.identity(), initial, listener, events);
+        let ReplicationConfig { members, joins, secret, .. } = &self.config;
+        let random = self.random.fork();
+        let admission = Admission::new(members.clone(), *joins, secret, &self.meta.secret, random);
+        let mut links = Links::start(net, clock, self.identity(), admission, listener, events);
         links.dial(if self.meta.formation.is_empty() {
             // Who waits to be added is called by those that add it.
             let others = self.config.members.iter().filter(|member| member.id != self.meta.node_id);
@@ -298,63 +303,6 @@ impl Driver {
             members::peers(&self.roster, &self.config.members, self.meta.node_id)
         });
         Ok(links)
-    }
-
-    /// Waits for the cluster to form; false if the node is shut down meanwhile.
-    async fn form<N: Net>(
-        &mut self,
-        links: &mut Links<N>,
-        peer_events: &mut mpsc::Receiver<PeerEvent>,
-        intake: &mut mpsc::Receiver<Intake>,
-        status: &Status,
-    ) -> Result<bool, String> {
-        let members = self.config.members.iter().map(|member| member.id).collect();
-        let (node_id, joins) = (self.meta.node_id, self.config.joins);
-        let mut forming = Forming::new(node_id, self.meta.storage_id, members, joins);
-        let mut verdict = forming.verdict();
-        let mut beat = interval(HEARD_FOR);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            match &verdict {
-                Verdict::Wait(text) => {
-                    if status.set_waiting(text) {
-                        tracing::info!("{text}");
-                    }
-                }
-                Verdict::Form(record, told) => {
-                    let founders = open::founders(record, &self.config.members, told);
-                    self.roster =
-                        if told.version() > 0 { told.clone() } else { founders.roster.clone() };
-                    if told.version() == 0 {
-                        self.meta.electorate = Electorate::of(&founders);
-                    }
-                    self.start.membership = founders;
-                    (self.meta.formation, self.meta.roster) =
-                        (record.encode(), self.roster.encode());
-                    self.save_meta().await?;
-                    links.set_identity(self.identity());
-                    links.dial(members::peers(&self.roster, &self.config.members, node_id));
-                    tracing::info!("part of a cluster of nodes {:?}", self.roster.ids());
-                    return Ok(true);
-                }
-            }
-            verdict = tokio::select! {
-                biased; // a shutdown does not wait for peers
-                message = intake.recv() => match message {
-                    Some(Intake::Shutdown) | None => return Ok(false),
-                    Some(Intake::SessionTime(time)) => {
-                        self.config.session_time = time;
-                        verdict
-                    }
-                    Some(_) => verdict,
-                },
-                event = peer_events.recv() => match event {
-                    Some(PeerEvent::Heard { peer, heard }) => forming.hear(peer, heard),
-                    _ => verdict,
-                },
-                _ = beat.tick() => forming.age(),
-            };
-        }
     }
 
     /// Makes the identity durable before anything relies on it.
@@ -477,7 +425,14 @@ impl<N: Net, C: Clock> Running<N, C> {
             PeerEvent::Greeted { peer, incarnation, level } => {
                 self.step(Input::PeerLevel { peer, incarnation, level });
             }
-            PeerEvent::Up { peer } => self.status.set_connected(peer, true),
+            PeerEvent::Claimed { peer, claim, was_dialled } => {
+                return self.take_claim(peer, &claim, was_dialled);
+            }
+            PeerEvent::SecretReceived(_) => {}
+            PeerEvent::Up { peer } => {
+                self.status.set_connected(peer, true);
+                return self.store_configured_secret();
+            }
             PeerEvent::Down { peer } => {
                 self.status.set_connected(peer, false);
                 self.step(Input::Unreachable { peer });

@@ -14,6 +14,7 @@ use crate::formation::{Member, Record, removed};
 use crate::node::{NodeStart, Replayed};
 use crate::ports::Disk;
 use crate::roster::{Goal, Roster};
+use crate::secret::{ClusterSecret, Random};
 use crate::session::{Sessions, stamp_of};
 use crate::storage::{
     self, Barred, Copies, Damage, Entries, HardState, LogDone, LogEntry, LogRequest, LogStore,
@@ -55,6 +56,7 @@ pub struct Opened<D: Disk> {
     config: ReplicationConfig,
     store: LogStore<D>,
     meta: NodeMeta,
+    random: Random,
     hard_state: HardState,
     snapshot: Option<SnapshotMeta>,
     /// What raft is not told of, before `entries`.
@@ -96,7 +98,7 @@ pub async fn open<D: Disk>(config: ReplicationConfig, disk: D) -> Result<Opened<
         log.held_bytes = if holds_log { u64::MAX } else { 0 };
     }
     log.holds_state = false;
-    let drawn = disk.draw_id();
+    let (drawn, entropy) = (disk.draw_id(), disk.draw_id());
     let (mut store, mut recovered) = storage::open(disk, log).await.map_err(refused)?;
     if is_planted(Canary::RecoverySkipped) {
         recovered = Recovered { meta: recovered.meta, ..Recovered::default() };
@@ -112,6 +114,7 @@ pub async fn open<D: Disk>(config: ReplicationConfig, disk: D) -> Result<Opened<
         let storage_id = drawn.unwrap_or_else(from_seed);
         NodeMeta { node_id: config.node_id, storage_id: storage_id.max(1), ..NodeMeta::default() }
     };
+    meta.node_id = config.node_id; // `check_owner` allows another id until the node belongs to a cluster
     meta.barred.take_if(|why| is_lifted(&config, *why));
     let (is_new, kept) = (meta.incarnation == 0, is_planted(Canary::IncarnationKept));
     if is_new || !kept {
@@ -124,6 +127,8 @@ pub async fn open<D: Disk>(config: ReplicationConfig, disk: D) -> Result<Opened<
         let founders = founders(&record, &config.members, &Roster::default());
         (meta.roster, meta.electorate) = (founders.roster.encode(), Electorate::of(&founders));
     }
+    let random = Random::new(entropy, config.seed, meta.incarnation);
+    update_secret(&mut meta, &config, &random);
     if is_new || !is_planted(Canary::IncarnationNotSaved) {
         store.save_meta(meta.clone()).await.map_err(refused)?;
     }
@@ -145,7 +150,30 @@ pub async fn open<D: Disk>(config: ReplicationConfig, disk: D) -> Result<Opened<
     let replayed = replayed.transpose().map_err(refused)?;
     logged.follow(&entries);
     let incarnations = logged.sessions.incarnations().collect();
-    Ok(Opened { config, store, meta, hard_state, snapshot, replayed, entries, incarnations })
+    Ok(Opened {
+        config,
+        store,
+        meta,
+        random,
+        hard_state,
+        snapshot,
+        replayed,
+        entries,
+        incarnations,
+    })
+}
+
+/// Gives a node that belongs to a cluster a stored secret, also a single or recovered one, so that it can grow. A member of several stores
+/// a configured secret only after a peer has accepted it.
+fn update_secret(meta: &mut NodeMeta, config: &ReplicationConfig, random: &Random) {
+    if meta.formation.is_empty() {
+        return;
+    }
+    if !config.secret.is_empty() && !meta.is_one_of_several() {
+        meta.secret = config.secret.clone();
+    } else if meta.secret.is_empty() {
+        meta.secret = ClusterSecret::generate(random);
+    }
 }
 
 impl Logged {
@@ -221,7 +249,7 @@ fn is_lifted(config: &ReplicationConfig, why: Barred) -> bool {
 /// Whether the flags fit what the data directory says.
 fn check_owner(config: &ReplicationConfig, meta: &NodeMeta) -> Result<(), String> {
     let unchanged = "Nothing was changed.";
-    if meta.node_id != config.node_id {
+    if meta.node_id != config.node_id && !meta.formation.is_empty() {
         return Err(format!(
             "this data directory belongs to node {}, but this is node {}. {unchanged} Check --node-id and --dir.",
             meta.node_id, config.node_id
@@ -313,6 +341,7 @@ impl<D: Disk> Opened<D> {
         let driver = Driver {
             config,
             meta,
+            random: self.random,
             roster,
             start,
             restore,

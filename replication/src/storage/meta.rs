@@ -2,7 +2,7 @@
 //!
 //! `magic "SFMETA\0\5" · node u64 · storage id u128 · birth u64 (of the file, `belongings`) · incarnation u64 · group u64
 //! · formation length u32 · formation · roster length u32 · roster · electorate length u32 · electorate (protobuf) · barred u8 · rejoin u8
-//! · [index u64 · digest u128, while the state is diverged] · crc32 u32`
+//! · secret length u8 · secret · [index u64 · digest u128, while the state is diverged] · crc32 u32`
 //!
 //! `group` is the last group of the log when the directory was opened: a log that ends before it has lost it.
 
@@ -15,6 +15,7 @@ use crate::checkpoints::Checkpoint;
 use crate::electorate::Electorate;
 use crate::ports::{Disk, File};
 use crate::roster::Roster;
+use crate::secret::ClusterSecret;
 
 use super::files::{birth_of, read_whole, remove_if_there};
 use super::{Doing, Reader, StoreError};
@@ -39,6 +40,8 @@ pub struct NodeMeta {
     pub roster: Vec<u8>,
     /// Who votes, as far as the log made it known for ever; nobody before it did.
     pub electorate: Electorate,
+    /// The cluster secret. Before the cluster has formed this is only ever a generated one, which forming peers may be sent.
+    pub secret: ClusterSecret,
     /// Why this node never starts again.
     pub barred: Option<Barred>,
     /// Whether the log here lacks what the node has promised.
@@ -92,6 +95,8 @@ impl NodeMeta {
         bytes.extend(electorate);
         bytes.push(self.barred.map_or(0, |why| why as u8));
         bytes.push(self.rejoin as u8);
+        bytes.push(self.secret.encode().len() as u8);
+        bytes.extend(self.secret.encode());
         if let Some(Checkpoint { index, digest }) = self.lost_to {
             bytes.extend(index.to_le_bytes());
             bytes.extend(digest.to_le_bytes());
@@ -131,12 +136,14 @@ impl NodeMeta {
             3 => Rejoin::UnderWay,
             _ => return None,
         };
+        let length = usize::from(reader.u8()?);
+        let secret = ClusterSecret::decode(reader.take(length)?)?;
         let lost_to = match reader.0 {
             [] => None,
             _ => Some(Checkpoint { index: reader.u64()?, digest: reader.u128()? }),
         };
         let who = Self { node_id, storage_id, incarnation, lost_to, ..Self::default() };
-        let meta = Self { formation, roster, electorate, barred, rejoin, ..who };
+        let meta = Self { formation, roster, electorate, secret, barred, rejoin, ..who };
         reader.0.is_empty().then_some((meta, group, birth))
     }
 
@@ -201,7 +208,8 @@ mod tests {
         let electorate = Electorate { version: 7, voters: vec![1, 2, 4], outgoing: vec![1, 2, 3] };
         let lost_to = Some(Checkpoint { index: 64, digest: 5 << 70 });
         let who = NodeMeta { node_id, storage_id, incarnation, lost_to, ..NodeMeta::default() };
-        let meta = NodeMeta { formation, roster, electorate, barred, rejoin, ..who };
+        let secret = ClusterSecret::parse("old\nnew").expect("two values");
+        let meta = NodeMeta { formation, roster, electorate, secret, barred, rejoin, ..who };
         let bytes = meta.encode(7, 11);
         assert_eq!(NodeMeta::decode(&bytes), Some((meta, 7, 11)));
         for at in 0..bytes.len() {

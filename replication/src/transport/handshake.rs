@@ -1,10 +1,11 @@
-//! Who dials whom, and whether it may: the first frame each way.
+//! Who dials whom, and whether it may: the first frame each way after both have proven the cluster secret (`auth`).
 
 use bytes::Bytes;
 use prost::Message as _;
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
 
+use super::InitialList;
 use crate::formation::{Exclusion, Heard, Member, Record, removed};
 use crate::roster::Roster;
 
@@ -44,6 +45,9 @@ pub struct Hello {
     /// The highest semantics level that its release knows.
     #[prost(uint32, tag = "9")]
     pub level: u32,
+    /// Its `--cluster` list, while it is forming.
+    #[prost(message, optional, tag = "20")]
+    pub initial_list: Option<InitialList>,
 }
 
 /// The answer.
@@ -152,6 +156,7 @@ impl Identity {
             purpose: u32::from(purpose == Purpose::Snapshot),
             roster: self.record.as_ref().map_or_else(Bytes::new, |_| self.roster.encode().into()),
             level: self.level,
+            initial_list: None,
         }
     }
 

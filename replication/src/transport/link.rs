@@ -1,5 +1,6 @@
 //! The links themselves: a task for each peer that is dialled, one for each stream that was accepted.
 
+mod admission;
 mod transfer;
 
 use std::cell::{Cell, RefCell};
@@ -19,14 +20,16 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use super::frame::{self, FRAME_BYTES_MAX, GREETING_BYTES_MAX, Incoming, invalid, within};
 use super::handshake::{Held, Hello, Identity, Purpose, Welcome};
 use super::queue::{Monotonic, Queue, Waiting};
-use crate::formation::{Heard, Member};
+use crate::formation::{Claim, Heard, Member};
 use crate::ports::{Clock, Net};
 use crate::roster::Roster;
+use crate::secret::ClusterSecret;
 use crate::storage::{Arrival, SnapshotMeta};
 use crate::wire::{PeerFrame, RaftMessage};
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
 
+pub use admission::Admission;
 use transfer::{Arriving, Failing, Transfers};
 
 /// Written at once, if that much waits. No message of raft waits longer than such a write and one frame take.
@@ -64,6 +67,17 @@ pub enum PeerEvent {
         /// Forming or formed.
         heard: Heard,
     },
+    /// A peer has not proven the cluster secret, or has another `--cluster` list.
+    Claimed {
+        /// The id that it gave.
+        peer: u64,
+        /// What it says about itself.
+        claim: Claim,
+        /// Whether it answered at that node's address. Otherwise it called from an unknown one.
+        was_dialled: bool,
+    },
+    /// A peer that forms the cluster with this node has sent the generated secret.
+    SecretReceived(ClusterSecret),
     /// A frame.
     Frame {
         /// The peer.
@@ -105,8 +119,7 @@ pub enum PeerEvent {
 struct Shared<N: Net> {
     net: N,
     identity: RefCell<Identity>,
-    /// Who may form a cluster with this node. None: it needs nobody for that, or waits to be added to one, and listens to anybody's.
-    initial: Option<BTreeSet<u64>>,
+    admission: Admission,
     /// Rung when a peer has dialled us: it is there, so a link to it need not wait any longer before it tries again.
     back: RefCell<BTreeMap<u64, Rc<Notify>>>,
     /// The disk of each peer, and the highest incarnation heard of it.
@@ -145,20 +158,19 @@ pub struct Links<N: Net> {
 }
 
 impl<N: Net> Links<N> {
-    /// Begins to accept on `listener`. Must be called inside a `LocalSet`. `clock` is the one that log time runs by. `initial` are those
-    /// that may form a cluster with this node; none if it waits to be added to one.
+    /// Begins to accept on `listener`. Must be called inside a `LocalSet`. `clock` is the one that log time runs by.
     pub fn start(
         net: N,
         clock: impl Clock,
         identity: Identity,
-        initial: Option<BTreeSet<u64>>,
+        admission: Admission,
         listener: Option<N::Listener>,
         events: mpsc::Sender<PeerEvent>,
     ) -> Self {
         let shared = Rc::new(Shared {
             net,
             identity: RefCell::new(identity),
-            initial,
+            admission,
             back: RefCell::default(),
             incarnations: RefCell::default(),
             newest: RefCell::default(),
@@ -267,6 +279,7 @@ async fn accept<N: Net>(shared: Rc<Shared<N>>, mut listener: N::Listener) {
 /// Serves one accepted stream to its end.
 async fn receive<N: Net>(shared: &Shared<N>, stream: N::Stream) -> io::Result<()> {
     let mut stream = BufReader::with_capacity(STREAM_BUFFER_BYTES, stream);
+    shared.authenticate_dialer(&mut stream).await?;
     let hello = Hello::from_bytes(read_greeting(&mut stream).await?);
     let hello = hello.ok_or_else(|| invalid("no hello"))?;
     let peer = hello.from;
@@ -274,6 +287,9 @@ async fn receive<N: Net>(shared: &Shared<N>, stream: N::Stream) -> io::Result<()
     let own_formed = shared.identity.borrow().record.is_some();
     let refusal = verdict.as_ref().err().cloned().unwrap_or_default();
     let mut welcome = shared.identity.borrow().welcome(&hello, refusal);
+    if let Some(own) = &mut welcome.hello {
+        own.initial_list = shared.initial_list();
+    }
     let formed = own_formed && matches!(verdict, Ok(Heard::Formed { .. }));
     if formed && hello.purpose == 1 {
         welcome.held = shared.arriving.borrow().held();
@@ -286,7 +302,7 @@ async fn receive<N: Net>(shared: &Shared<N>, stream: N::Stream) -> io::Result<()
         return Ok(());
     };
     shared.tell_greeting(&hello).await?;
-    shared.tell(PeerEvent::Heard { peer, heard }).await?;
+    shared.report_hello(&hello, heard, false).await?;
     if !formed {
         return Ok(()); // nothing but greetings before both belong to one cluster
     }
@@ -378,7 +394,9 @@ async fn greet<N: Net>(
     purpose: Purpose,
 ) -> io::Result<Greeted<N::Stream>> {
     let mut stream = within(CONNECT_PATIENCE, shared.net.connect(&peer.host, peer.port)).await?;
+    shared.authenticate_listener(&mut stream, peer).await?;
     let hello = shared.identity.borrow().hello(peer.id, purpose);
+    let hello = Hello { initial_list: shared.initial_list(), ..hello };
     frame::write(&mut stream, &hello.to_bytes(), CONNECT_PATIENCE).await?;
     let welcome = Welcome::from_bytes(read_greeting(&mut stream).await?);
     let welcome = welcome.ok_or_else(|| invalid("no welcome"))?;
@@ -388,9 +406,6 @@ async fn greet<N: Net>(
         shared.log_refusal(peer.id, &welcome.refusal);
     }
     if theirs.from != peer.id {
-        let text =
-            format!("{}:{} is node {}, not node {}", peer.host, peer.port, theirs.from, peer.id);
-        shared.log_refusal(peer.id, &text);
         return Err(invalid("another node answers there"));
     }
     if let Some(heard) = excluded {
@@ -407,7 +422,7 @@ async fn greet<N: Net>(
     shared.tell_greeting(&theirs).await?;
     let own_formed = !hello.record.is_empty();
     let formed = matches!(heard, Heard::Formed { .. }) && own_formed;
-    shared.tell(PeerEvent::Heard { peer: peer.id, heard }).await?;
+    shared.report_hello(&theirs, heard, true).await?;
     Ok(Greeted { stream, formed, held: welcome.held })
 }
 
@@ -519,8 +534,10 @@ impl<N: Net> Shared<N> {
         let heard = self.identity.borrow().check(hello, highest)?;
         let mut identity = self.identity.borrow_mut();
         let is_formed = identity.record.is_some();
-        let is_initial = self.initial.as_ref().is_none_or(|initial| initial.contains(&peer));
-        if !is_formed && !is_initial {
+        let (has_list, is_listed) =
+            (self.admission.forms_with_others(), self.admission.lists(peer));
+        // A forming peer is answered, so that both nodes can show both lists.
+        if !is_formed && has_list && !is_listed && matches!(heard, Heard::Formed { .. }) {
             return Err(format!(
                 "node {peer} is not in this node's --cluster: all members must be started with the same list"
             ));
@@ -535,7 +552,7 @@ impl<N: Net> Shared<N> {
         let is_known = is_formed && identity.storage_of(peer) == Some(storage);
         drop(identity);
         // Start numbers count per disk: one that never joined says nothing about the one that did.
-        if is_known || !is_formed && is_initial && self.initial.is_some() {
+        if is_known || !is_formed && has_list && is_listed {
             self.incarnations.borrow_mut().insert(peer, (storage, hello.incarnation));
         }
         Ok(heard)

@@ -4,9 +4,11 @@
 
 mod agreement;
 mod alone;
+mod authentication;
 mod bystanders;
 mod cluster;
 mod driver;
+mod formation;
 mod members;
 mod recovery;
 mod rejoin;

@@ -10,16 +10,21 @@ use prost::Message as _;
 use steadfast_replication::formation::{Exclusion, Heard, Member, Record};
 use steadfast_replication::ports::{Clock, Net};
 use steadfast_replication::roster::Roster;
+use steadfast_replication::secret::Random;
 use steadfast_replication::storage::{Membership, PIECES_MAX, Reading, SnapshotMeta};
+use steadfast_replication::transport::auth::{self, Outcome};
 use steadfast_replication::transport::frame::{self, FRAME_BYTES_MAX, GREETING_BYTES_MAX};
-use steadfast_replication::transport::{Hello, Identity, Links, PeerEvent, Purpose, Welcome};
+use steadfast_replication::transport::{
+    Admission, Hello, Identity, Links, PeerEvent, Purpose, Welcome,
+};
 use steadfast_replication::wire::{PeerFrame, RaftMessage, Snapshot, SnapshotMetadata};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::world::{MemoryNet, TestClock, Wire, run};
+use crate::authentication::challenge;
+use crate::world::{MemoryNet, TestClock, Wire, run, secret};
 
 const PATIENCE: Duration = Duration::from_secs(5);
 const PIECE_BYTES: usize = 256 << 10;
@@ -85,8 +90,9 @@ async fn links_by(
     let listener = net.bind("", own as u16).await.expect("the port is free");
     let (sender, events) = mpsc::channel(1024);
     let peers = vec![member(peer)];
-    let initial = Some([own, peer].into());
-    let mut links = Links::start(net, clock, identity(own), initial, Some(listener), sender);
+    let (members, random) = (vec![member(own), member(peer)], Random::new(None, own, 1));
+    let admission = Admission::new(members, false, &secret(), &secret(), random);
+    let mut links = Links::start(net, clock, identity(own), admission, Some(listener), sender);
     links.dial(peers);
     (links, events)
 }
@@ -98,9 +104,17 @@ async fn linked(net: &MemoryNet) -> [(Links<MemoryNet>, mpsc::Receiver<PeerEvent
     both
 }
 
+/// A stream to node 1 on which the secret has been proven.
+async fn authenticated(net: &MemoryNet) -> Wire {
+    let mut wire = net.of(2).connect("", 1).await.expect("it listens");
+    let outcome = auth::dial(&mut wire, &challenge(2, 1), &secret()).await;
+    assert_eq!(outcome.expect("it answers"), Outcome::Proven);
+    wire
+}
+
 /// Says hello to node 1 by hand.
 async fn greet(net: &MemoryNet, hello: &Hello) -> (Wire, Welcome) {
-    let mut wire = net.of(2).connect("", 1).await.expect("it listens");
+    let mut wire = authenticated(net).await;
     frame::write(&mut wire, &hello.to_bytes(), PATIENCE).await.expect("it is read");
     let welcome = frame::read(&mut wire, GREETING_BYTES_MAX, PATIENCE).await.expect("an answer");
     (wire, Welcome::from_bytes(welcome).expect("a welcome"))
@@ -250,11 +264,13 @@ fn garbage_ends_its_stream_only() {
             [&to_snapshots[..], &framed(b"")].concat(),
         ];
         for (case, bytes) in cases.into_iter().enumerate() {
-            let mut wire = net.of(2).connect("", 1).await.expect("it listens");
-            let _ = timeout(PATIENCE, wire.write_all(&bytes)).await; // it may be closed before it is read
-            let mut rest = Vec::new();
-            let ended = timeout(PATIENCE, wire.read_to_end(&mut rest)).await;
-            assert!(ended.is_ok(), "case {case} is closed");
+            let unauthenticated = net.of(2).connect("", 1).await.expect("it listens");
+            for mut wire in [unauthenticated, authenticated(&net).await] {
+                let _ = timeout(PATIENCE, wire.write_all(&bytes)).await; // it may be closed before it is read
+                let mut rest = Vec::new();
+                let ended = timeout(PATIENCE, wire.read_to_end(&mut rest)).await;
+                assert!(ended.is_ok(), "case {case} is closed");
+            }
         }
         while let Ok(event) = events.try_recv() {
             let is_greeting = matches!(event, PeerEvent::Greeted { .. } | PeerEvent::Heard { .. });

@@ -25,6 +25,7 @@ use steadfast_replication::gateway::{
 };
 use steadfast_replication::node::{Node, NodeConfig};
 use steadfast_replication::ports::{Clock, Net};
+use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{Copies, Damage, Fsync, LogConfig};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
@@ -412,6 +413,11 @@ pub struct Running {
     tasks: Vec<JoinHandle<()>>,
 }
 
+/// The cluster secret that nodes are configured with, unless a test says otherwise.
+pub fn secret() -> ClusterSecret {
+    ClusterSecret::parse("the secret of the tests").expect("it is one value")
+}
+
 /// Settings for tests: small segments and snapshots.
 pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
     let member = |id: &u64| Member { id: *id, host: format!("node-{id}"), port: *id as u16 };
@@ -419,6 +425,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         node_id: id,
         members: members.iter().map(member).collect(),
         joins: false,
+        secret: secret(),
         announced: String::new(),
         log: LogConfig {
             segment_bytes: 64 << 10,

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -13,7 +13,7 @@ use steadfast_replication::ports::{self, Clock};
 
 #[cfg(target_os = "linux")]
 use super::readers::{GRACE, Readers};
-use super::{SystemClock, draw_entropy};
+use super::{SystemClock, fill_entropy};
 
 /// A directory of files.
 #[derive(Debug)]
@@ -85,6 +85,15 @@ impl FileDisk {
             lock => lock.ok(),
         };
         Self::locked(path, lock, false, &unusable)
+    }
+
+    /// Opens a data directory for reading, even if a node is running on it. Only files that are replaced atomically can be trusted.
+    ///
+    /// # Errors
+    /// It is not there, or cannot be read.
+    pub fn unlocked(directory: &str) -> Result<Self, String> {
+        Self::of(Path::new(directory), None, false)
+            .map_err(|error| format!("cannot read the data directory {directory}: {error}."))
     }
 
     fn locked(
@@ -181,7 +190,9 @@ fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn draw_id() -> u128 {
-    u128::from(draw_entropy()) << 64 | u128::from(draw_entropy())
+    let mut bytes = [0; 16];
+    fill_entropy(&mut bytes).expect("the system has entropy, or the start would have failed");
+    u128::from_le_bytes(bytes)
 }
 
 impl ports::Disk for FileDisk {
@@ -192,7 +203,7 @@ impl ports::Disk for FileDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<OpenedFile> {
-        self.opened_as(name, OpenOptions::new().read(true).write(true).create_new(true))
+        self.opened_as(name, OpenOptions::new().read(true).write(true).create_new(true).mode(0o600))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {

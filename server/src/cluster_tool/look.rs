@@ -10,6 +10,9 @@ use crate::config::{address, parse_address};
 
 /// How long a node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// The kind of error for a node that accepts the connection but does not report its state. With any other kind it may just be unreachable
+/// from here.
+pub(super) const NO_REPORT: io::ErrorKind = io::ErrorKind::ResourceBusy;
 
 /// A node, by its line of CLUSTER NODES.
 #[derive(Debug)]
@@ -50,6 +53,14 @@ pub(super) struct Report {
     pub(super) members: Vec<(u64, bool)>,
     /// Changes of members that it did not make, by ticket, and why.
     pub(super) refusals: Vec<(i64, String)>,
+    /// The members to which it has no link.
+    pub(super) links_down: Vec<u64>,
+    /// Why it refuses clients, if it does.
+    pub(super) not_serving: Option<String>,
+    /// Whether it is getting its log back from the others, and does not vote until then.
+    pub(super) is_rejoining: bool,
+    /// Whether it refuses writes because its disk is full.
+    pub(super) is_disk_full: bool,
 }
 
 impl Report {
@@ -195,7 +206,7 @@ fn listed(line: &str) -> Option<Listed> {
 /// A node where it announces itself. Where ports are mapped another one may be there, such as the one that was named.
 fn reach(args: &ClusterArgs, node: &Listed) -> io::Result<(Link, Report)> {
     let mut connection = connect(args, &node.place.0, node.place.1)?;
-    let report = ask(&mut connection)?;
+    let report = ask(&mut connection).map_err(|why| io::Error::new(NO_REPORT, why))?;
     if report.id != node.id {
         return Err(io::Error::other(format!("node {} is there", report.id)));
     }
@@ -203,7 +214,7 @@ fn reach(args: &ClusterArgs, node: &Listed) -> io::Result<(Link, Report)> {
 }
 
 fn ask(connection: &mut Link) -> io::Result<Report> {
-    let text = text_of(connection, &["INFO", "server", "raft"])?;
+    let text = text_of(connection, &["INFO", "server", "persistence", "raft"])?;
     let field = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         line.map(str::to_owned).ok_or_else(|| io::Error::other(format!("it tells no {name}")))
@@ -211,6 +222,9 @@ fn ask(connection: &mut Link) -> io::Result<Report> {
     let number = |name: &str| {
         field(name)?.parse().map_err(|_| io::Error::other(format!("its {name} is no number")))
     };
+    let is = |name: &str, value: &str| field(name).is_ok_and(|found| found == value);
+    let without_link = text.lines().filter(|line| line.contains(",link=down"));
+    let not_serving = is("loading", "1").then(|| loading_reason(connection));
     Ok(Report {
         id: number("raft_node_id")?,
         role: field("raft_role")?,
@@ -221,10 +235,24 @@ fn ask(connection: &mut Link) -> io::Result<Report> {
         release: field("steadfast_version")?,
         members: text.lines().filter_map(member).collect(),
         refusals: text.lines().filter_map(refusal).collect(),
+        links_down: without_link.filter_map(member).map(|(id, _)| id).collect(),
+        not_serving,
+        is_rejoining: is("raft_rejoining", "1"),
+        is_disk_full: is("aof_last_write_status", "err"),
     })
 }
 
-/// `raft_member_ID:peer=host:port,votes=yes`.
+/// Why a node does not serve, from the error that it gives its clients.
+fn loading_reason(connection: &mut Link) -> String {
+    let error = match connection.call(&["PING"]) {
+        Ok(Answer::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
+        _ => String::new(),
+    };
+    let reason = error.strip_prefix("LOADING ").unwrap_or("it is loading its data");
+    reason.split("; nothing was applied").next().unwrap_or(reason).to_owned()
+}
+
+/// `raft_member_ID:peer=host:port,link=up,votes=yes`.
 fn member(line: &str) -> Option<(u64, bool)> {
     let (id, facts) = line.strip_prefix("raft_member_")?.split_once(':')?;
     Some((id.parse().ok()?, facts.trim_end().ends_with("votes=yes")))

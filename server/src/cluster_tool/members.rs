@@ -47,9 +47,10 @@ pub(super) fn change(args: &ClusterArgs, action: &ClusterAction) -> Result<Strin
             bring_about(args, &asked, |report| is_gone(report, *node), || still_there(*node))?;
             Ok(format!("node {node} is no member any more\n"))
         }
-        ClusterAction::Status | ClusterAction::Transfer { .. } | ClusterAction::Stepdown => {
-            Err("this changes no member".to_owned())
-        }
+        ClusterAction::Status { .. }
+        | ClusterAction::Secret { .. }
+        | ClusterAction::Transfer { .. }
+        | ClusterAction::Stepdown => Err("this changes no member".to_owned()),
     }
 }
 

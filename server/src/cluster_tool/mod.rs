@@ -11,6 +11,9 @@ use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use steadfast_replication::storage;
+
+use crate::adapters::FileDisk;
 use crate::cli::{ClusterAction, ClusterArgs};
 use crate::client_tool::Answer;
 
@@ -21,7 +24,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(5);
 /// Runs the tool to its end.
 pub fn run(args: &ClusterArgs) -> ExitCode {
     let done = match &args.action {
-        ClusterAction::Status => status::status(args),
+        ClusterAction::Status { json } => return status::run(args, *json),
+        ClusterAction::Secret { dir } => stored_secret(dir),
         ClusterAction::Transfer { node } => hand_over(args, Some(*node)),
         ClusterAction::Stepdown => hand_over(args, None),
         change => members::change(args, change),
@@ -35,6 +39,17 @@ pub fn run(args: &ClusterArgs) -> ExitCode {
             eprintln!("steadfast: {text}");
             ExitCode::FAILURE
         }
+    }
+}
+
+/// Reads the cluster secret from a data directory. No command returns it, so that a client's password never gives access to the peer port.
+fn stored_secret(dir: &str) -> Result<String, String> {
+    let meta = storage::identity(&FileDisk::unlocked(dir)?).map_err(|error| error.to_string())?;
+    match meta.filter(|meta| !meta.formation.is_empty() && !meta.secret.is_empty()) {
+        Some(meta) => Ok(meta.secret.reveal()),
+        None => Err(format!(
+            "{dir} holds no cluster secret. Name the data directory of a member that has been started and has joined its cluster."
+        )),
     }
 }
 

@@ -1,79 +1,239 @@
-//! `steadfast cluster status`: a table of the nodes, and whether the cluster is healthy. docs/membership.md says what that means.
+//! `steadfast cluster status`: the state of each node, and a verdict on the cluster. docs/membership.md defines the verdicts.
 
 use std::fmt::Write as _;
+use std::process::ExitCode;
 
-use super::look::{self, Report, Seen};
+use serde_json::{Value, json};
+
+use super::look::{self, NO_REPORT, Report, Seen};
 use crate::cli::ClusterArgs;
 
-/// The table, with what there is to say of it; as an error if the cluster is not healthy.
-pub(super) fn status(args: &ClusterArgs) -> Result<String, String> {
-    let nodes = look::all(args)?;
-    let table = table(&nodes);
-    match judge(&nodes) {
-        Ok(remark) if remark.is_empty() => Ok(table),
-        Ok(remark) => Ok(format!("{table}{remark}\n")),
-        Err(what_is_wrong) => Err(format!("{what_is_wrong}\n{table}")),
+/// The verdict on a cluster. The numbers are the exit codes, as monitoring plugins use them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Health {
+    Healthy = 0,
+    /// The cluster serves, but a member does not do its part.
+    Degraded = 1,
+    /// The cluster does not serve, or its nodes contradict each other.
+    Critical = 2,
+    /// The node that was asked does not answer, or belongs to no cluster.
+    Unknown = 3,
+}
+
+impl Health {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Critical => "critical",
+            Self::Unknown => "unknown",
+        }
     }
 }
 
-fn table(nodes: &[Seen]) -> String {
-    let newest = answers(nodes).map(|report| report.applied).max().unwrap_or(0);
+/// The state of one node, and what is wrong with it.
+#[derive(Debug)]
+struct NodeState {
+    name: &'static str,
+    problem: Option<String>,
+}
+
+/// What the tool makes of the nodes' reports.
+#[derive(Debug)]
+struct Assessment {
+    health: Health,
+    leader: Option<u64>,
+    /// In the order of the nodes.
+    states: Vec<NodeState>,
+    /// The reasons for the verdict.
+    problems: Vec<String>,
+    /// A remark that does not change the verdict.
+    note: Option<String>,
+}
+
+/// Prints the status, and returns the exit code of the verdict.
+pub(super) fn run(args: &ClusterArgs, as_json: bool) -> ExitCode {
+    let (nodes, assessment) = match look::all(args) {
+        Ok(nodes) => {
+            let assessment = assess(&nodes);
+            (nodes, assessment)
+        }
+        Err(why) => {
+            let (health, states, problems) = (Health::Unknown, Vec::new(), vec![why]);
+            (Vec::new(), Assessment { health, leader: None, states, problems, note: None })
+        }
+    };
+    if as_json {
+        println!("{}", to_json(&nodes, &assessment));
+    } else {
+        println!("{}health: {}", table(&nodes, &assessment.states), assessment.health.name());
+        assessment.problems.iter().chain(&assessment.note).for_each(|line| println!("{line}"));
+    }
+    ExitCode::from(assessment.health as u8)
+}
+
+fn table(nodes: &[Seen], states: &[NodeState]) -> String {
+    if nodes.is_empty() {
+        return String::new();
+    }
     let mut table = format!(
-        "{:<6}{:<28}{:<11}{:<8}{:<12}{:<9}digest\n",
-        "node", "address", "role", "term", "applied", "behind"
+        "{:<6}{:<28}{:<13}{:<11}{:<8}{:<12}{:<9}digest\n",
+        "node", "address", "state", "role", "term", "applied", "behind"
     );
-    for (node, said) in nodes {
-        let (id, place) = (node.id, node.address());
-        let line = match said {
-            Ok(Report { role, term, applied, digest, .. }) => {
-                let (behind, digest) = (newest - applied, digest.get(..8).unwrap_or(digest));
-                format!("{id:<6}{place:<28}{role:<11}{term:<8}{applied:<12}{behind:<9}{digest}")
+    for ((node, said), state) in nodes.iter().zip(states) {
+        let details = match said {
+            Ok(report @ Report { term, applied, digest, .. }) => {
+                let (role, behind) = (role(report), newest(nodes) - applied);
+                let digest = digest.get(..8).unwrap_or(digest);
+                format!("{role:<11}{term:<8}{applied:<12}{behind:<9}{digest}")
             }
-            Err(why) => format!("{id:<6}{place:<28}does not answer: {why}"),
+            Err(why) => format!("does not answer: {why}"),
         };
-        writeln!(table, "{line}").expect("a string takes everything");
+        writeln!(table, "{:<6}{:<27} {:<13}{details}", node.id, node.address(), state.name)
+            .expect("a string takes everything");
     }
     table
+}
+
+fn to_json(nodes: &[Seen], assessment: &Assessment) -> Value {
+    let describe = |((node, said), state): (&Seen, &NodeState)| {
+        let report = said.as_ref().ok();
+        json!({
+            "id": node.id,
+            "address": node.address(),
+            "state": state.name,
+            "problem": state.problem,
+            "role": report.map(role),
+            "term": report.map(|report| report.term),
+            "applied": report.map(|report| report.applied),
+            "behind": report.map(|report| newest(nodes) - report.applied),
+            "digest": report.map(|report| &report.digest),
+        })
+    };
+    json!({
+        "health": assessment.health.name(),
+        "leader": assessment.leader,
+        "problems": assessment.problems,
+        "nodes": nodes.iter().zip(&assessment.states).map(describe).collect::<Vec<_>>(),
+    })
 }
 
 fn answers(nodes: &[Seen]) -> impl Iterator<Item = &Report> {
     nodes.iter().filter_map(|(_, said)| said.as_ref().ok())
 }
 
-/// A remark for people, if there is one, on a cluster that is healthy; what is wrong with one that is not.
-fn judge(nodes: &[Seen]) -> Result<String, String> {
+fn newest(nodes: &[Seen]) -> u64 {
+    answers(nodes).map(|report| report.applied).max().unwrap_or(0)
+}
+
+/// A node that belongs to no cluster, such as one that has lost its disk, has no role although INFO calls it a follower.
+fn role(report: &Report) -> &str {
+    if report.members.is_empty() { "none" } else { &report.role }
+}
+
+fn assess(nodes: &[Seen]) -> Assessment {
     let mut leaders: Vec<&Report> = answers(nodes).filter(|report| report.leads()).collect();
     leaders.sort_by_key(|report| report.term);
-    if let [.., earlier, later] = leaders[..] {
-        return Err(format!(
-            "nodes {} and {} both say that they lead. Node {} does: its term {} is later than {}. Node {} has not heard of it: what it is \
-             asked waits or is refused, and nothing acknowledged is lost. If it still says so in some seconds, mend the network between \
-             them.",
-            earlier.id, later.id, later.id, later.term, earlier.term, earlier.id
-        ));
-    }
-    for one in answers(nodes) {
-        let at = |report: &Report| (report.applied, report.release.clone());
-        let differs = |other: &&Report| at(other) == at(one) && other.digest != one.digest;
-        if let Some(other) = answers(nodes).find(differs) {
-            return Err(format!(
-                "nodes {} and {} have different states at entry {}: one of them is wrong. A diverged node stops serving and replaces \
-                 its state by itself; until then trust neither, and see their logs.",
-                one.id, other.id, one.applied
-            ));
-        }
-    }
-    if !leaders.is_empty() {
-        return Ok(String::new());
-    }
-    match look::followed(nodes, None) {
-        Some((node, why)) => Ok(look::out_of_reach(node, why)),
-        None => Err(
-            "nobody leads: writes and reads wait or are refused, and nothing acknowledged is lost. Start the nodes that do not answer, or \
-             mend the network between them."
+    // A leader that cannot be reached from here counts as long as the others follow it and have a link to it.
+    let remote = look::followed(nodes, None).filter(|_| leaders.is_empty());
+    let remote = remote.filter(|(node, why)| why.kind() != NO_REPORT && is_linked(nodes, node.id));
+    let answering = leaders.last().copied();
+    let leader = answering.map(|it| it.id).or_else(|| remote.map(|(node, _)| node.id));
+    let states: Vec<_> = nodes.iter().map(|node| state(nodes, node, leader, answering)).collect();
+
+    let mut problems = Vec::new();
+    problems.extend(two_leaders(&leaders));
+    problems.extend(different_states(nodes));
+    let may_serve = |(_, said): &Seen| said.as_ref().map_or(true, |it| it.not_serving.is_none());
+    if leader.is_none() {
+        problems.push(
+            "no node leads: writes and reads wait or are refused, and nothing acknowledged is lost. Start the nodes that do not answer, \
+             or repair the network between them."
                 .to_owned(),
-        ),
+        );
+    } else if !nodes.iter().any(may_serve) {
+        problems.push("no node serves clients yet.".to_owned());
     }
+    let is_critical = !problems.is_empty();
+    for ((node, _), state) in nodes.iter().zip(&states) {
+        problems.extend(state.problem.iter().map(|problem| format!("node {}: {problem}", node.id)));
+    }
+    let health = match (is_critical, problems.is_empty()) {
+        _ if answers(nodes).all(|report| report.members.is_empty()) => Health::Unknown,
+        (true, _) => Health::Critical,
+        (false, false) => Health::Degraded,
+        (false, true) => Health::Healthy,
+    };
+    let note = remote.map(|(node, why)| look::out_of_reach(node, why));
+    Assessment { health, leader, states, problems, note }
+}
+
+/// Whether a node that answers has a link to this member.
+fn is_linked(nodes: &[Seen], id: u64) -> bool {
+    let lists = |report: &Report| report.members.iter().any(|(member, _)| *member == id);
+    answers(nodes).any(|report| lists(report) && !report.links_down.contains(&id))
+}
+
+/// The state of one of `nodes`. `of_leader` is the leader's report, if the leader answers.
+fn state(
+    nodes: &[Seen],
+    (node, said): &Seen,
+    leader: Option<u64>,
+    of_leader: Option<&Report>,
+) -> NodeState {
+    let problem = |name, text: &str| NodeState { name, problem: Some(text.to_owned()) };
+    let report = match said {
+        Ok(report) => report,
+        Err(why) if why.kind() != NO_REPORT && is_linked(nodes, node.id) => {
+            return NodeState { name: "unchecked", problem: None };
+        }
+        Err(why) => return problem("down", &format!("it does not answer: {why}")),
+    };
+    let reason = report.not_serving.as_deref();
+    let has_no_link = of_leader.is_some_and(|it| it.links_down.contains(&node.id));
+    if report.members.is_empty() {
+        problem("not-joined", reason.unwrap_or("it belongs to no cluster"))
+    } else if report.is_rejoining {
+        problem(
+            "rejoining",
+            "it is getting its log back from the others, and does not vote until then",
+        )
+    } else if has_no_link || leader.is_some_and(|leader| leader != report.leader) {
+        problem(
+            "cut-off",
+            "it has no contact with the leader. Check the network, and its log for the cluster secret",
+        )
+    } else if let Some(reason) = reason {
+        problem("not-serving", reason)
+    } else if report.is_disk_full {
+        problem("disk-full", "its disk is full. Make room there")
+    } else {
+        NodeState { name: "ok", problem: None }
+    }
+}
+
+/// The problem, if two of these nodes, sorted by term, say that they lead.
+fn two_leaders(leaders: &[&Report]) -> Option<String> {
+    let [.., earlier, later] = leaders else { return None };
+    Some(format!(
+        "nodes {} and {} both say that they lead. Node {} does: its term {} is later than {}. Node {} has not heard of it: what it is \
+         asked waits or is refused, and nothing acknowledged is lost. If it still says so in some seconds, repair the network between \
+         them.",
+        earlier.id, later.id, later.id, later.term, earlier.term, earlier.id
+    ))
+}
+
+/// The problem, if two nodes of one release have different states at the same entry.
+fn different_states(nodes: &[Seen]) -> Option<String> {
+    answers(nodes).find_map(|one| {
+        let is_comparable = |other: &Report| other.applied == one.applied && other.release == one.release;
+        let other = answers(nodes).find(|other| is_comparable(other) && other.digest != one.digest)?;
+        Some(format!(
+            "nodes {} and {} have different states at entry {}: one of them is wrong. A diverged node stops serving and replaces its \
+             state by itself; until then trust neither, and see their logs.",
+            one.id, other.id, one.applied
+        ))
+    })
 }
 
 #[cfg(test)]
@@ -82,50 +242,77 @@ mod tests {
 
     use super::*;
 
-    /// A node that answers: its id, its term, whom it follows, and its state at entry 9.
-    fn seen((id, term, leader, digest): (u64, u64, u64, &str)) -> Seen {
+    /// A node of three that answers, with its state at entry 9, changed by `change`.
+    fn seen(id: u64, term: u64, leader: u64, change: impl FnOnce(&mut Report)) -> Seen {
         let role = if leader == id { "leader" } else { "follower" }.to_owned();
-        let digest = digest.to_owned();
-        let report = Report { id, role, term, leader, applied: 9, digest, ..Report::default() };
+        let members = vec![(1, true), (2, true), (3, true)];
+        let mut report =
+            Report { id, role, term, leader, applied: 9, members, ..Report::default() };
+        change(&mut report);
         (look::Listed::at(id, "redis"), Ok(report))
     }
 
-    fn silent(id: u64) -> Seen {
-        (look::Listed::at(id, "redis"), Err(io::Error::other("no route")))
+    fn silent(id: u64, kind: io::ErrorKind) -> Seen {
+        (look::Listed::at(id, "redis"), Err(io::Error::new(kind, "no route")))
+    }
+
+    /// The verdict with this third node beside a leader and a follower, and that node's state.
+    fn with_third(third: Seen, links_down: &[u64]) -> (Health, &'static str) {
+        let links = |report: &mut Report| report.links_down = links_down.to_vec();
+        let assessment = assess(&[seen(1, 4, 1, links), seen(2, 4, 1, links), third]);
+        (assessment.health, assessment.states[2].name)
     }
 
     #[test]
-    fn one_that_leads_is_healthy() {
-        let followers = [(1, 4, 2, "a"), (2, 4, 2, "a")].map(seen);
-        assert_eq!(judge(&followers), Ok(String::new()));
-        let [one, two] = followers;
-        assert_eq!(judge(&[one, two, silent(3)]), Ok(String::new()), "two of three serve");
-    }
-
-    /// The later term leads, in whichever order they stand.
-    #[test]
-    fn of_two_that_lead_the_later_one_is_named() {
-        for nodes in [[(1, 4, 1, "a"), (2, 5, 2, "a")], [(1, 5, 1, "a"), (2, 4, 2, "a")]] {
-            let later = if nodes[0].1 == 5 { 1 } else { 2 };
-            let said = judge(&nodes.map(seen)).expect_err("one of them is cut off");
-            let verdict = format!("Node {later} does: its term 5 is later than 4");
-            assert!(said.contains(&verdict), "{said}");
+    fn a_member_that_does_not_do_its_part_degrades_the_cluster() {
+        assert_eq!(with_third(seen(3, 4, 1, |_| {}), &[]), (Health::Healthy, "ok"));
+        for (third, links_down, state) in [
+            (seen(3, 0, 0, |it| it.members.clear()), &[3][..], "not-joined"),
+            (seen(3, 4, 1, |it| it.is_rejoining = true), &[], "rejoining"),
+            (seen(3, 4, 0, |_| {}), &[], "cut-off"),
+            (seen(3, 4, 1, |_| {}), &[3], "cut-off"),
+            (seen(3, 4, 1, |it| it.not_serving = Some("loading".to_owned())), &[], "not-serving"),
+            (seen(3, 4, 1, |it| it.is_disk_full = true), &[], "disk-full"),
+            (silent(3, io::ErrorKind::Other), &[3], "down"),
+            (silent(3, NO_REPORT), &[], "down"),
+        ] {
+            assert_eq!(with_third(third, links_down), (Health::Degraded, state));
         }
     }
 
-    /// Who can't be reached from here may lead all the same; who answers is believed before those who speak of it.
+    /// The links of the nodes that answer stand in for the nodes that the tool cannot reach.
     #[test]
-    fn a_leader_out_of_reach_is_known_by_the_others() {
-        let said = judge(&[seen((1, 4, 3, "a")), seen((2, 5, 4, "a")), silent(3), silent(4)]);
-        assert!(said.as_ref().is_ok_and(|it| it.starts_with("node 4 leads")), "{said:?}");
-        assert!(said.is_ok_and(|it| it.contains("at redis:6379: no route")));
-        let said = judge(&[seen((1, 4, 2, "a")), seen((2, 4, 0, "a")), silent(3)]);
-        assert!(said.is_err_and(|it| it.starts_with("nobody leads")), "node 2 knows better");
+    fn an_unreachable_node_counts_while_the_others_have_a_link_to_it() {
+        let unreachable = |id| silent(id, io::ErrorKind::Other);
+        assert_eq!(with_third(unreachable(3), &[]), (Health::Healthy, "unchecked"));
+        let linked = assess(&[seen(1, 4, 3, |_| {}), unreachable(2), unreachable(3)]);
+        assert_eq!((linked.health, linked.leader), (Health::Healthy, Some(3)));
+        assert!(linked.note.is_some_and(|note| note.contains("at redis:6379: no route")));
+        let lost = [seen(1, 4, 3, |it| it.links_down = vec![3]), unreachable(2), unreachable(3)];
+        assert_eq!(assess(&lost).health, Health::Critical);
+    }
+
+    /// The leader with the later term is named, in whichever order they are listed.
+    #[test]
+    fn two_leaders_are_critical() {
+        for (first, second, later) in [(4, 5, 2), (5, 4, 1)] {
+            let assessment = assess(&[seen(1, first, 1, |_| {}), seen(2, second, 2, |_| {})]);
+            assert_eq!((assessment.health, assessment.leader), (Health::Critical, Some(later)));
+            assert!(assessment.problems[0].contains("its term 5 is later than 4"));
+        }
     }
 
     #[test]
-    fn different_states_are_not_healthy() {
-        let said = judge(&[(1, 4, 1, "a"), (2, 4, 1, "b")].map(seen));
-        assert!(said.is_err_and(|it| it.contains("different states at entry 9")));
+    fn no_leader_no_service_and_different_states_are_critical() {
+        let loading = |report: &mut Report| report.not_serving = Some(String::new());
+        for (nodes, problem) in [
+            ([seen(1, 4, 2, |_| {}), seen(2, 4, 0, |_| {})], "no node leads"),
+            ([seen(1, 4, 1, loading), seen(2, 4, 1, loading)], "no node serves"),
+            ([seen(1, 4, 1, |_| {}), seen(2, 4, 1, |it| it.digest.push('b'))], "different states"),
+        ] {
+            let assessment = assess(&nodes);
+            assert_eq!(assessment.health, Health::Critical);
+            assert!(assessment.problems[0].contains(problem), "{assessment:?}");
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Settings of a node: a row of `directive.rs` each, by which files, the command line, CONFIG GET and SET go. Contradictions are found
 //! before anything starts, with one clear message.
 
+mod cluster_secret;
 mod directive;
 mod file;
 mod form;
@@ -27,6 +28,7 @@ use steadfast_core::settings::{self, Settings};
 use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::formation::Member;
 use steadfast_replication::gateway::{CHANNEL_MESSAGES_MAX, PARCEL_BYTES_MAX};
+use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::{Fsync, LogConfig};
 
 use crate::client_memory::ClientsLimit;
@@ -80,6 +82,10 @@ pub struct Config {
     pub members: Vec<Member>,
     /// Whether a node with an empty directory waits to be added to a cluster, and forms none.
     pub join: bool,
+    /// The file with the cluster secret; empty for none.
+    pub cluster_secret_file: String,
+    /// The cluster secret from that file or the environment; empty to use the stored one.
+    pub cluster_secret: ClusterSecret,
     /// Where clients find this node, `host:port`; empty to follow from the other settings.
     pub announce: String,
     /// What of that is said by itself, as Redis has it.
@@ -189,6 +195,8 @@ impl Default for Config {
             node_id: 1,
             members: Vec::new(),
             join: false,
+            cluster_secret_file: String::new(),
+            cluster_secret: ClusterSecret::default(),
             announce: String::new(),
             announced_parts: AnnouncedParts::default(),
             sentinel_port: 0,
@@ -490,6 +498,7 @@ impl Config {
             node_id: self.node_id,
             members: self.members.clone(),
             joins: self.join,
+            secret: self.cluster_secret.clone(),
             announced: self.announced(),
             log: LogConfig {
                 segment_bytes: self.segment_bytes,

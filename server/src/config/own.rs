@@ -309,6 +309,16 @@ pub(super) const TABLE: &[Directive] = &[
         Effect::Start(own(|c| yes_no(c.join), |c, text| put_yes_no(&mut c.join, text))),
     ),
     directive(
+        "cluster-secret-file",
+        FILE,
+        "a file with the secret by which nodes authenticate each other, or with two on separate lines during a rotation. Without it the \
+         secret comes from STEADFAST_CLUSTER_SECRET, or else is generated when the cluster forms (docs/membership.md)",
+        Effect::Start(own(
+            |c| c.cluster_secret_file.clone(),
+            |c, text| put(&mut c.cluster_secret_file, text),
+        )),
+    ),
+    directive(
         "announce",
         Form::Word("host:port"),
         "where clients find this node that ask for a cluster or for sentinels. Without it: on its host in `cluster`, at `port`; a node on its \

@@ -61,6 +61,7 @@ impl Config {
         if config.members.is_empty() && config.node_id != 1 {
             return Err("--node-id needs --cluster: a node on its own is node 1".to_owned());
         }
+        notes.extend(config.read_cluster_secret(environment)?);
         config.read_users()?;
         config.validate()?;
         Ok(Started { config, notes })

@@ -118,7 +118,8 @@ pub(super) fn raft(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("raft_repairs", status.repairs());
     for KnownMember { id, host, port, votes } in status.members() {
         let votes = if votes { "yes" } else { "no" };
-        let about = format!("peer={},votes={votes}", address(&host, port));
+        let link = if id == node.node_id() || status.is_connected(id) { "up" } else { "down" };
+        let about = format!("peer={},link={link},votes={votes}", address(&host, port));
         out.put(format!("raft_member_{id}"), about);
     }
     for (ticket, why) in status.change_refusals() {

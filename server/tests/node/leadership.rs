@@ -76,8 +76,8 @@ fn status_tells_who_is_there() {
     let port = cluster.nodes[leader].port;
     wait_for("all are up and equal", || {
         let (done, said) = tool(port, &["status"]);
-        let digests: Vec<&str> =
-            said.lines().skip(1).filter_map(|line| line.split_whitespace().last()).collect();
+        let rows = said.lines().skip(1).take_while(|line| !line.starts_with("health:"));
+        let digests: Vec<&str> = rows.filter_map(|line| line.split_whitespace().last()).collect();
         let equal = digests.len() == 3 && digests.iter().all(|digest| *digest == digests[0]);
         (done && equal && said.contains("leader") && said.contains("follower")).then_some(())
     });
@@ -88,15 +88,15 @@ fn status_tells_who_is_there() {
     let gone = (follower + 1).to_string();
     cluster.nodes[follower].kill();
     wait_for("the one that is gone does not answer, and can't lead", || {
-        let (seen, status) = tool(port, &["status"]);
+        let (is_healthy, status) = tool(port, &["status"]);
         let (done, said) = tool(port, &["transfer", &gone]);
-        (seen && status.contains("does not answer") && !done && said.contains("no link"))
+        (!is_healthy && status.contains("does not answer") && !done && said.contains("no link"))
             .then_some(())
     });
     cluster.nodes[(leader + 2) % 3].kill();
     wait_for("nobody leads", || {
         let (done, said) = tool(port, &["status"]);
-        (!done && said.contains("nobody leads")).then_some(())
+        (!done && said.contains("no node leads")).then_some(())
     });
 }
 
@@ -136,7 +136,7 @@ fn lead_in_words(listener: TcpListener, own: usize, term: u64, ports: [u16; 2]) 
     let id = own + 1;
     let info = format!(
         "steadfast_version:0.1\r\nraft_node_id:{id}\r\nraft_role:leader\r\nraft_leader_id:{id}\r\nraft_term:{term}\r\n\
-         raft_applied_index:9\r\nraft_state_digest:0a\r\n"
+         raft_applied_index:9\r\nraft_state_digest:0a\r\nraft_member_{id}:peer=a:1,link=up,votes=yes\r\n"
     );
     let answer = move |stream: TcpStream| {
         let (mut lines, mut output) = (BufReader::new(&stream).lines(), &stream);
@@ -176,8 +176,11 @@ fn a_node_alone_leads() {
         let (done, said) = tool(node.port, &["status"]);
         (!done && said.contains("NOAUTH")).then_some(())
     });
-    let (done, said) = tool(node.port, &["status", "--pass", "secret"]);
-    assert!(done && said.lines().count() == 2 && said.contains("leader"), "{said}");
+    let said = wait_for("it is healthy", || {
+        let (done, said) = tool(node.port, &["status", "--pass", "secret"]);
+        done.then_some(said)
+    });
+    assert!(said.lines().count() == 3 && said.contains("leader"), "{said}");
     let (done, said) = tool(node.port, &["stepdown", "-a", "secret"]);
     assert!(!done && said.contains("on its own"), "{said}");
     let (done, said) = tool(1, &["status"]);

@@ -27,6 +27,7 @@ mod limits;
 mod logs;
 mod metrics;
 mod migration;
+mod peers;
 mod pipelines;
 mod pubsub;
 mod recover;

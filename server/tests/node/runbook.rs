@@ -40,6 +40,7 @@ impl Operator {
         self.nodes.clear();
         for line in self.sections.remove(heading).expect("the runbook has this section") {
             let (command, comment) = line.split_once('#').unwrap_or((line, ""));
+            let (command, redirect) = command.split_once(" > ").unwrap_or((command, ""));
             let port = self.nodes.first().map_or(0, |node| node.port);
             let mut command = command
                 .replace("--host redis-1", &format!("--port {port}"))
@@ -52,11 +53,25 @@ impl Operator {
                     self.nodes.push(Node::start(&self.path(dir), flags));
                     drop(self.nodes[0].client());
                 }
+                // A node that has just become a voter may still be loading.
+                ["steadfast", arguments @ ..] if arguments.last() == Some(&"status") => {
+                    wait_for("the cluster is healthy", || {
+                        steadfast(arguments)
+                            .output()
+                            .expect("it runs")
+                            .status
+                            .success()
+                            .then_some(())
+                    });
+                }
                 ["steadfast", arguments @ ..] => {
                     let output = steadfast(arguments).current_dir(self.dir.path()).output();
                     let output = output.expect("it runs");
                     let fails = comment.starts_with(" fails");
                     assert_eq!(output.status.success(), !fails, "{command}: {output:?}");
+                    if !redirect.is_empty() {
+                        std::fs::write(self.path(redirect), output.stdout).expect("there is room");
+                    }
                 }
                 _ => panic!("the test cannot run {command}"),
             }
@@ -115,7 +130,8 @@ fn cluster_disasters(operator: &mut Operator) {
 
     let hosts = ["redis-1:7000", "redis-2:7000", "redis-3:7000"];
     let addresses = hosts.map(|host| (host, format!("127.0.0.1:{}", free_port())));
-    operator.follow("Grow to three nodes", &addresses);
+    let secret_file = [("secret.txt", operator.path("secret.txt").display().to_string())];
+    operator.follow("Grow to three nodes", &[&addresses[..], &secret_file].concat());
     // The two new nodes are a majority without the recovered one.
     operator.nodes[0].kill();
     wait_for("the new nodes serve the data", || {

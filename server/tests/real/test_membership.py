@@ -10,7 +10,7 @@ import pytest
 
 from harness.membership import ChangingCluster, Load
 from harness.plain_client import connect
-from harness.processes import free_port
+from harness.processes import free_port, wait_until
 
 
 @pytest.fixture
@@ -103,7 +103,7 @@ def test_members_restart_with_their_original_flags(cluster, load):
         node.wait_for_static_data()
     cluster.assert_converges()
     load.assert_consistent()
-    cluster.assert_accepted("status")
+    wait_until("the cluster is healthy", lambda: cluster.run_tool("status")[0] == 0)
     replaced.start().assert_exits_as_removed()
     cluster.assert_converges()
 

@@ -273,6 +273,13 @@ pub const ALL: &[Entry] = &[
     )
     .found_in("wiped-founder", 10),
     Entry::new(
+        "cluster-secret-not-stored",
+        Planted::Inside(Canary::ClusterSecretNotStored),
+        "a member has lost the generated cluster secret when it restarts",
+        &["progress", "service"],
+    )
+    .found_in("interrupted-formation", 10),
+    Entry::new(
         "snapshot-of-earlier-members",
         Planted::Inside(Canary::SnapshotOfEarlierMembers),
         "a snapshot names the members of the one before it",

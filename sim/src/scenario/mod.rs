@@ -25,6 +25,7 @@ mod flushed_state;
 mod fsyncgate;
 mod full_disk;
 mod full_memory;
+pub(crate) mod interrupted_formation;
 mod jobs;
 mod leases;
 mod listeners;
@@ -285,6 +286,11 @@ pub const ALL: &[Scenario] = &[
         name: "cut-while-joint",
         story: "a node takes another's place, and just then the leader is heard by the new one only",
         plan: members::cut_while_joint,
+    },
+    Scenario {
+        name: interrupted_formation::NAME,
+        story: "nodes are killed or lose power while they share a generated secret and form their cluster",
+        plan: interrupted_formation::plan,
     },
     Scenario {
         name: "wiped-founder",

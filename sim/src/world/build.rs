@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use prost::Message as _;
 use steadfast_core::machine::SEMANTICS_LEVEL;
 use steadfast_replication::formation::Member;
+use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::wire::PeerFrame;
 use steadfast_server::config::Config;
 use steadfast_server::{Parts, Placement, run};
@@ -34,7 +35,7 @@ use crate::ports::disk::SharedPlatter;
 use crate::ports::heap;
 use crate::ports::net::{CLIENT_PORT, Outside, PEER_PORT, Tap, TurmoilNet, Weather};
 use crate::ports::pause::Pausable;
-use crate::scenario::{NO_OPS, SWARM};
+use crate::scenario::{NO_OPS, SWARM, interrupted_formation};
 use crate::trace::{Message, SharedTrace, What, Who, note};
 use crate::workload::calls::Attendant;
 use crate::workload::{Shared, Work};
@@ -173,6 +174,7 @@ fn config_of(id: u64, plan: &Plan) -> Config {
             _ => (1..=founders).map(member).collect(),
         },
         join: id > founders,
+        cluster_secret: configured_secret(head),
         segment_bytes: head.segment_bytes,
         snapshot_log_bytes: if log_grows(head) { 0 } else { head.snapshot_log_bytes },
         snapshot_log_bytes_min: head.snapshot_log_bytes / LOG_GROWTH,
@@ -188,6 +190,16 @@ fn config_of(id: u64, plan: &Plan) -> Config {
         shared: shared_settings(head),
         ..Config::default()
     }
+}
+
+/// Every other seed generates its secret. Nodes that join need a configured one. So do the early seeds with emptied disks: the injected
+/// bugs that they search for show only after authentication.
+fn configured_secret(head: &Head) -> ClusterSecret {
+    let may_generate = head.spares == 0 && (head.rotten.is_empty() || head.seed >= SHORT_FROM_SEED);
+    if may_generate && (head.seed % 2 == 1 || head.scenario == interrupted_formation::NAME) {
+        return ClusterSecret::default();
+    }
+    ClusterSecret::parse("the secret of the simulation").expect("it is one value")
 }
 
 /// What all nodes are set to from the beginning.

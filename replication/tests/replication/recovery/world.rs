@@ -174,6 +174,7 @@ pub(crate) fn meta(incarnation: u64) -> NodeMeta {
         formation,
         electorate: Electorate::default(),
         roster,
+        secret: crate::world::secret(),
         barred: None,
         rejoin: Rejoin::Needless,
         lost_to: None,

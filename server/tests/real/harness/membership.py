@@ -23,15 +23,16 @@ NOT_APPLIED = ("CLUSTERDOWN", "TRYAGAIN")
 
 
 class Member(Node):
-    """A node that knows only its own peer address. Every restart uses the flags of the first start."""
+    """A node that knows only its own peer address. It joins if it has a secret file. Every restart uses the flags of the first start."""
 
-    def __init__(self, processes, binary, node_id, join):
+    def __init__(self, processes, binary, node_id, secret_file):
         self.id = node_id
         self.peer_address = f"127.0.0.1:{free_port()}"
         self.spec = f"{node_id}={self.peer_address}"
         self.leaving = False  # true while the test stops, kills or removes this node
         # The log is so short that a new member needs a snapshot.
-        flags = ["--node-id", node_id, "--cluster", self.spec, "--snapshot-log-bytes", "256kb", *(["--join"] if join else [])]
+        flags = ["--node-id", node_id, "--cluster", self.spec, "--snapshot-log-bytes", "256kb"]
+        flags += ["--join", "--cluster-secret-file", secret_file] if secret_file else []
         super().__init__(processes, binary, flags)
 
     def raft_info(self):
@@ -68,7 +69,10 @@ class ChangingCluster:
     def start_node(self, node_id, join=True):
         """Starts a node with an empty directory. With `join`, the node waits to be added."""
         assert node_id not in self.is_voter or not join, f"node {node_id} is a member"
-        node = self.nodes[node_id] = Member(self._processes, self._binary, node_id, join).start()
+        secret_file = self._processes.directory / "cluster-secret"
+        if join and not secret_file.exists():
+            secret_file.write_text(self.assert_accepted("secret", self.nodes[1].directory))
+        node = self.nodes[node_id] = Member(self._processes, self._binary, node_id, secret_file if join else None).start()
         wait_until(f"node {node_id} listens", node.log)
         return node
 

@@ -133,11 +133,15 @@ class NamespaceCluster:
         """Replaces the dead node on a host with a new member that has a new ID and an empty data directory."""
         old_id, new_id = self._node_ids[host], max(self._node_ids.values()) + 1
         member = f"{new_id}={_peer_address(host)}"
-        self._configure(host, new_id, member, "--join")
+        other = next(other for other in HOSTS if other != host)
+        secret_file = self._launcher.directory / f"cluster-secret-{new_id}"
+        secret_file.write_text(self.administer(other, "secret", self._launcher.directory / f"data-{self._node_ids[other]}"))
+        self._configure(host, new_id, member, "--join", "--cluster-secret-file", secret_file)
         self.start(host)
-        self.administer(next(other for other in HOSTS if other != host), "replace", str(old_id), member)
+        self.administer(other, "replace", str(old_id), member)
 
     def administer(self, host, *arguments):
-        """Runs `steadfast cluster` with these arguments on a host. The command must succeed."""
+        """Runs `steadfast cluster` with these arguments on a host. The command must succeed. Returns its output."""
         result = subprocess.run([*self._command(host, "cluster"), *arguments], capture_output=True, text=True, check=False)
-        assert result.returncode == 0, f"steadfast cluster {' '.join(arguments)} failed: {result.stdout}{result.stderr}"
+        assert result.returncode == 0, f"steadfast cluster {arguments} failed: {result.stdout}{result.stderr}"
+        return result.stdout

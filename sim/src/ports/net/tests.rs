@@ -5,7 +5,8 @@ use super::*;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
-use steadfast_replication::transport::{Hello, frame};
+use steadfast_replication::transport::auth::Challenge;
+use steadfast_replication::transport::frame;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use turmoil::{Builder, Sim};
@@ -79,7 +80,7 @@ fn frames_survive_the_weather() {
         let second = Outside { gate: Gate::default(), ..outside };
         sim.client("n2", async move {
             let mut stream = net(&second, 2).connect("n1", PEER_PORT).await?;
-            let hello = Hello { from: 2, to: 1, ..Hello::default() }.to_bytes();
+            let hello = Challenge { from: 2, to: 1, ..Challenge::default() }.to_bytes();
             for body in [hello, vec![7; 5000], Vec::new()] {
                 frame::write(&mut stream, &body, PATIENCE).await?;
                 assert_eq!(frame::read(&mut stream, 1 << 20, PATIENCE).await?, body);

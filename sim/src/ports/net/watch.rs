@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use steadfast_replication::transport::Hello;
+use steadfast_replication::transport::auth::Challenge;
 
 use crate::check::promise::Promises;
 
@@ -39,7 +39,7 @@ impl Pieces {
 pub(super) struct Watch {
     /// Whose end it is.
     node: u64,
-    /// Who is at the other end. On a stream that was accepted its hello tells.
+    /// Who is at the other end. On a stream that was accepted its challenge tells.
     peer: Option<u64>,
     promises: Option<Arc<Mutex<Promises>>>,
     tap: Option<Arc<dyn Tap>>,
@@ -83,8 +83,7 @@ impl Watch {
         let Some(tap) = tap else { return };
         come.add(bytes, |body| {
             let from = *peer.get_or_insert_with(|| {
-                let hello = Hello::from_bytes(body.to_vec().into());
-                hello.map_or(0, |hello| hello.from)
+                Challenge::from_bytes(body.to_vec().into()).map_or(0, |challenge| challenge.from)
             });
             tap.received(from, *node, body);
         });
@@ -113,7 +112,7 @@ mod tests {
     #[test]
     fn frames_are_seen_whole() {
         let mut bytes = Vec::new();
-        let hello = Hello { from: 2, to: 1, ..Hello::default() }.to_bytes();
+        let hello = Challenge { from: 2, to: 1, ..Challenge::default() }.to_bytes();
         for body in [&hello[..], &[7; 300], &[]] {
             frame::encode(&mut bytes, body);
         }

@@ -1,0 +1,225 @@
+//! Real processes and the cluster secret: an impostor, a node that joins, a wrong `--cluster` list, and what `cluster status` says.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
+
+use serde_json::Value;
+use steadfast_replication::storage;
+use steadfast_replication::transport::auth::Challenge;
+use steadfast_replication::transport::frame;
+use steadfast_server::adapters::FileDisk;
+use steadfast_server::config::Config;
+
+use crate::harness::{Client, Node, TempDir, free_port, refusal, said, steadfast, wait_for};
+use crate::three_nodes::Cluster;
+
+/// Runs `steadfast cluster`, and returns its exit code, standard output and standard error.
+fn tool(port: u16, words: &[&str]) -> (i32, String, String) {
+    let output = steadfast(&["cluster", "--port", &port.to_string()]).args(words).output();
+    let output = output.expect("the binary runs");
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    (output.status.code().expect("it exits"), text(&output.stdout), text(&output.stderr))
+}
+
+/// Waits until `cluster status --json` has this exit code and `holds`.
+fn wait_for_status(port: u16, code: i32, holds: impl Fn(&Value) -> bool) -> Value {
+    wait_for("the status is as expected", || {
+        let (found, json, _) = tool(port, &["status", "--json"]);
+        let status = serde_json::from_str(&json).expect("the output is JSON, whatever the verdict");
+        (found == code && holds(&status)).then_some(status)
+    })
+}
+
+fn path(dir: &TempDir, name: &str) -> String {
+    dir.path().join(name).display().to_string()
+}
+
+fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
+    let mut head = [0; 8];
+    stream.read_exact(&mut head).ok()?;
+    let mut body = vec![0; u32::from_le_bytes(*head.first_chunk()?) as usize];
+    stream.read_exact(&mut body).ok().map(|()| body)
+}
+
+/// A process at a stopped member's address answers in its name, and returns each proof as its own. It is told no storage id.
+#[test]
+fn an_impostor_at_a_stopped_members_address_is_refused() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.nodes.iter().for_each(|node| drop(node.client()));
+    let storage_id = |dir: &TempDir| {
+        let disk = FileDisk::unlocked(&path(dir, "")).expect("it is there");
+        storage::identity(&disk)
+            .expect("it is whole")
+            .expect("it is there")
+            .storage_id
+            .to_le_bytes()
+    };
+    let storage_ids: Vec<_> = cluster.dirs.iter().map(storage_id).collect();
+    let member = cluster.nodes[0].info("raft_member_3").expect("it is listed");
+    let address = member.split(['=', ',']).nth(1).expect("it has an address");
+    cluster.nodes[2].kill();
+
+    let listener = TcpListener::bind(address).expect("the member has stopped");
+    let mut proofs = 0;
+    while proofs < 2 {
+        let (mut stream, _) = listener.accept().expect("the members call");
+        let mut frames = 0;
+        while let Some(mut body) = read_frame(&mut stream) {
+            frames += 1;
+            assert!(frames <= 2, "a member went on after the proof");
+            assert!(!body.windows(16).any(|bytes| storage_ids.iter().any(|id| id == bytes)));
+            if frames == 1 {
+                let theirs = Challenge::from_bytes(body.into()).expect("a challenge");
+                body = Challenge { from: 3, to: theirs.from, ..theirs }.to_bytes();
+            }
+            let mut framed = Vec::new();
+            frame::encode(&mut framed, &body);
+            let _ = stream.write_all(&framed); // the member may have timed out
+        }
+        proofs += usize::from(frames == 2);
+    }
+    wait_for_status(cluster.nodes[0].port, 1, |status| status["nodes"][2]["state"] == "down");
+    drop(listener);
+    cluster.nodes[2].restart();
+    wait_for_status(cluster.nodes[0].port, 0, |status| status["health"] == "healthy");
+}
+
+/// `cluster add` says how a new node gets the secret, and that works. No log shows the secret, and only its owner can read it.
+#[test]
+fn a_new_node_is_added_with_the_generated_secret() {
+    let dir = TempDir::new();
+    let [first, second] = [1, 2].map(|id| format!("{id}=127.0.0.1:{}", free_port()));
+    let (log, file) = (path(&dir, "log"), path(&dir, "secret"));
+    let start = |name: &str, flags: &[&str]| {
+        Node::start(
+            &dir.path().join(name),
+            &[flags, &["--logfile", &log, "--loglevel", "debug"]].concat(),
+        )
+    };
+    let one = start("one", &["--node-id", "1", "--cluster", &first]);
+    let mut two = start("two", &["--node-id", "2", "--cluster", &second, "--join"]);
+    assert_eq!(said(&mut one.client(), "SET key value"), "OK");
+    let advice = wait_for("the new node is refused", || {
+        let (code, _, error) = tool(one.port, &["add", &second]);
+        assert_eq!(code, 1);
+        error.contains("does not have this cluster's secret").then_some(error)
+    });
+    assert!(
+        advice.contains("steadfast cluster secret DIR") && advice.contains("--cluster-secret-file")
+    );
+    assert_eq!(tool(0, &["secret", &path(&dir, "two")]).0, 1);
+
+    let (code, secret, _) = tool(0, &["secret", &path(&dir, "one")]);
+    assert_eq!((code, secret.trim().len()), (0, 64));
+    fs::write(&file, &secret).expect("there is room");
+    two.kill();
+    two.restart_once_with(&["--cluster-secret-file", &file]);
+    wait_for("the new node is added", || (tool(one.port, &["add", &second]).0 == 0).then_some(()));
+    assert_eq!(said(&mut two.client(), "GET key"), "value");
+
+    let shown =
+        ["CONFIG GET *", "INFO everything"].map(|line| said(&mut two.client(), line)).concat();
+    let log = fs::read_to_string(&log).expect("the nodes have logged");
+    assert!(log.contains("cluster secret") && shown.contains(&file));
+    assert!(![log, shown, advice].concat().contains(secret.trim()));
+    let mode = fs::metadata(dir.path().join("one/meta")).expect("it is there").permissions().mode();
+    assert_eq!(mode & 0o077, 0);
+}
+
+/// The file wins over the environment, and a secret that cannot be used stops the start without being quoted.
+#[test]
+fn the_secret_comes_from_a_file_or_the_environment() {
+    let dir = TempDir::new();
+    let file = path(&dir, "secret");
+    let environment = |name: &str| match name {
+        "STEADFAST_CLUSTER_SECRET" => Some("ab".repeat(32)),
+        "STEADFAST_CLUSTER_SECRET_OLD" => Some("hunter2".to_owned()),
+        _ => None,
+    };
+    let started = Config::start(&[], &environment).expect("it starts");
+    let keys = started.config.cluster_secret.reveal();
+    assert!(keys.starts_with(&"ab".repeat(32)) && keys.lines().count() == 2);
+    let shown = format!("{started:?}");
+    assert!(shown.contains("short enough to be guessed") && !shown.contains("hunter2"));
+
+    fs::write(&file, "hunter2\r\n\r\n").expect("there is room");
+    let flags = ["--cluster-secret-file".to_owned(), file.clone()];
+    let from_file = Config::start(&flags, &environment).expect("it starts").config.cluster_secret;
+    assert_eq!(
+        from_file.reveal().lines().collect::<Vec<_>>(),
+        keys.lines().skip(1).collect::<Vec<_>>()
+    );
+
+    for (text, why) in [("\n", "it is empty"), ("hunter2\nb\nc", "more than two lines")] {
+        fs::write(&file, text).expect("there is room");
+        let error = refusal(&["server", "--dir", &path(&dir, "data"), &flags[0], &file]);
+        assert!(
+            error.contains(why) && error.contains(&file) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+    let error = refusal(&["server", "--dir", &path(&dir, "data"), &flags[0], "/nowhere"]);
+    assert!(error.contains("cannot use the cluster secret"), "{error}");
+}
+
+/// A node with a short list shows both lists, and forms the cluster from the same directory once its list is right.
+#[test]
+fn a_wrong_list_at_the_first_start_is_forgiven() {
+    let dir = TempDir::new();
+    let members = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", free_port()));
+    let (short, full) = (members[..2].join(","), members.join(","));
+    let start = |id: &str, list: &str| {
+        Node::start(&dir.path().join(id), &["--node-id", id, "--cluster", list])
+    };
+    let mut nodes = [start("1", &short), start("2", &full), start("3", &full)];
+    for node in &nodes {
+        wait_for("the node shows both lists", || {
+            let error = said(&mut Client::connect(node.port).ok()?, "PING");
+            let lists = error.split(' ').map(|word| word.trim_end_matches([',', '.']));
+            (lists.filter(|word| [&short, &full].iter().any(|list| list == word)).count() == 2)
+                .then_some(())
+        });
+    }
+    nodes[0].kill();
+    nodes[0].restart_once_with(&["--cluster", &full]);
+    nodes.iter().for_each(|node| drop(node.client()));
+}
+
+/// A node that lost its disk is no healthy follower, whichever node is asked.
+#[test]
+fn status_reports_a_node_that_lost_its_disk() {
+    let mut cluster = Cluster::start(&[]);
+    let port = cluster.nodes[0].port;
+    cluster.nodes.iter().for_each(|node| drop(node.client()));
+    let status = wait_for_status(port, 0, |status| status["nodes"][2]["state"] == "ok");
+    assert_eq!(
+        (&status["health"], &status["problems"]),
+        (&"healthy".into(), &Value::Array(Vec::new()))
+    );
+    assert!(status["leader"].is_u64());
+
+    cluster.nodes[2].kill();
+    fs::remove_dir_all(cluster.dirs[2].path()).expect("it is there");
+    cluster.nodes[2].restart();
+    let says_why =
+        |status: &Value| status["problems"].to_string().contains("steadfast cluster replace");
+    let status = wait_for_status(port, 1, says_why);
+    assert_eq!(
+        (&status["health"], &status["nodes"][2]["state"]),
+        (&"degraded".into(), &"not-joined".into())
+    );
+    assert_eq!(status["nodes"][2]["role"], "none");
+    wait_for("the table says so too", || {
+        let (code, table, _) = tool(port, &["status"]);
+        (code == 1 && table.contains("not-joined") && table.contains("health: degraded"))
+            .then_some(())
+    });
+    wait_for_status(cluster.nodes[2].port, 3, says_why);
+
+    cluster.nodes[1].kill();
+    wait_for_status(port, 2, |status| status["health"] == "critical" && status["leader"].is_null());
+    cluster.nodes[0].kill();
+    wait_for_status(port, 3, |status| status["health"] == "unknown");
+}
