@@ -89,6 +89,11 @@ impl StateMachine {
         self.keyspace.revision
     }
 
+    /// The number of changes of keys and function libraries since this replica was created or restored. Replicas do not agree on it.
+    pub const fn changes(&self) -> u64 {
+        self.keyspace.changes
+    }
+
     /// The cluster's identity; 0 before bootstrap.
     pub const fn cluster_id(&self) -> u128 {
         self.cluster_id

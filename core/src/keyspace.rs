@@ -89,6 +89,8 @@ pub(crate) struct Keyspace {
     pub(crate) databases: Vec<Database>,
     pub(crate) hash_key: [u64; 2],
     pub(crate) revision: u64,
+    /// Changes of keys and function libraries since this replica was created or restored. Not part of the state.
+    pub(crate) changes: u64,
     /// Whether the command being applied has raised the revision.
     touched: bool,
     /// The first revision of the running request, or of the script that runs in it; `u64::MAX` until that changes something.
@@ -253,6 +255,7 @@ impl Keyspace {
             databases: (0..DATABASES).map(|_| Database::default()).collect(),
             hash_key: [0, 0],
             revision: 0,
+            changes: 0,
             touched: false,
             first_revision: u64::MAX,
             committed_revision: 0,
@@ -391,6 +394,7 @@ impl Keyspace {
 
     /// The revision of the command being applied: raised by its first change.
     pub(crate) fn touch(&mut self) -> u64 {
+        self.changes += 1;
         if !self.touched {
             self.touched = true;
             if self.first_revision == u64::MAX {
@@ -407,6 +411,12 @@ impl Keyspace {
     /// there were.
     pub(crate) fn begin_anew(&mut self, now: UnixMillis) {
         self.revision = self.revision.max(now.0.saturating_sub(FENCED_FROM) << REVISION_BITS);
+    }
+
+    /// Makes every later revision, and so every later fencing token, higher than `floor`.
+    pub(crate) fn raise_revision(&mut self, floor: u64) {
+        self.undo.push(Undo::Revision(self.revision));
+        self.revision = self.revision.max(floor);
     }
 
     // ---- bookkeeping -------------------------------------------------------------------------------------
@@ -648,6 +658,7 @@ impl Keyspace {
             return;
         }
         let revision = self.touch();
+        self.changes += self.databases[db].keys as u64 - 1;
         let swapped_at = self.databases[db].swapped_at;
         let empty = Database { flushed_at: revision, swapped_at, ..Database::default() };
         let old = core::mem::replace(&mut self.databases[db], empty);

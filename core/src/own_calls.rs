@@ -1,7 +1,7 @@
 //! What only a gateway can have said in the log, in words that name no command of the core: clients say them to their gateway, which looks
 //! at them first (`server/src/settings.rs`, `permission.rs`, `blocking.rs`). CONFIG SET of what all nodes know, changes of ACL users, and
 //! CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT, MAKEROOM, USED and REMOVED,
-//! which no client sends.
+//! which no client sends. FENCEFLOOR is checked by its gateway, too.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -75,6 +75,10 @@ impl StateMachine {
         }
         if let [REMOVED, node] = argv {
             return Ok(Some(self.forget_room(node)));
+        }
+        if let [b"FENCEFLOOR", token] = argv {
+            self.keyspace.raise_revision(parse_int(token).map_or(0, i64::unsigned_abs));
+            return Ok(Some(Reply::Ok));
         }
         if let [USED, pairs @ ..] = argv {
             return Ok(Some(self.hear_of_uses(db, pairs)));

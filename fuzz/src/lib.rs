@@ -134,7 +134,8 @@ pub fn redis_files(input: &[u8]) {
                 payloads += entry.payload.len() - FOOTER_BYTES;
             }
         }
-        assert!(payloads <= input.len());
+        // From version 12 on, some encodings are converted into longer ones.
+        assert!(payloads <= input.len() || input.get(..9) >= Some(b"REDIS0012"));
     }
     let (mut file, mut words) = (Input::new(input, 0), 0);
     while let Ok(Some(command)) = next_command(&mut file) {

@@ -27,9 +27,9 @@ const UNSURE: u64 = u64::MAX;
 pub enum Awaited {
     /// What the connection wrote is on disks.
     Disks(Disks),
-    /// The state, as it is when the command's turn has come, is saved as a snapshot.
-    Snapshot,
-    /// The same, and it is sent then (`crate::dump`).
+    /// The state, as it is when the command's turn has come, is written to the RDB file (`crate::rdb_save`).
+    Save,
+    /// That state is saved as a snapshot, which is sent then (`crate::dump`).
     Dump,
 }
 
@@ -74,7 +74,7 @@ struct Waiter {
 #[derive(Clone, Copy)]
 struct Began {
     at: Duration,
-    /// The last entry that it is about.
+    /// The last entry that it is about. For SAVE, the number of its save.
     index: u64,
     /// The first question whose answer counts.
     question: u64,
@@ -120,10 +120,23 @@ impl<C: Clock> Shell<C> {
         awaited: Awaited,
     ) {
         let mut line = client.line.borrow_mut();
+        if let Err(error) = self.check_awaitable(awaited) {
+            return line.answer(protocol, &Reply::Error(error));
+        }
         let ticket = line.stand(Place::Batched { protocol, exec: None });
         line.stalled = true;
         drop(line);
         self.await_at((Rc::clone(client), ticket), awaited);
+    }
+
+    /// A node without persistence can't wait for its own disk.
+    fn check_awaitable(&self, awaited: Awaited) -> Result<(), ReplyError> {
+        let needs_disk = matches!(awaited, Awaited::Disks(Disks { own: Some(true), .. }));
+        if needs_disk && self.config.persistence.is_off() {
+            Err(refusal::NO_LOCAL_DISK)
+        } else {
+            Ok(())
+        }
     }
 
     /// The same for a command that has its place.
@@ -161,7 +174,12 @@ impl<C: Clock> Shell<C> {
                 (_, Some(Unblock::Error)) => Some(Reply::Error(refusal::UNBLOCKED)),
                 // Under load one snapshot follows on the other, and there may be no moment without.
                 (Awaited::Dump, _) if self.has_dump_since(began.index) => Some(Reply::Ok),
-                (Awaited::Snapshot | Awaited::Dump, _) => self.is_saved(began),
+                (Awaited::Dump, _) => self.is_saved(began),
+                (Awaited::Save, _) if began.index == u64::MAX => {
+                    Some(Reply::Error(refusal::SAVING_ALREADY))
+                }
+                (Awaited::Save, _) if self.closing => Some(Reply::Error(refusal::shutting_down())),
+                (Awaited::Save, _) => self.rdb_saves.reply(began.index),
                 (Awaited::Disks(disks), unblocked) => {
                     self.are_on_disk(disks, began, unblocked.is_some())
                 }
@@ -201,12 +219,11 @@ impl<C: Clock> Shell<C> {
                 }
                 index
             }
-            // None is asked for while there is one under way: it is of an earlier state. Who wants to be sent one waits for the next.
-            Awaited::Snapshot if self.is_saving() => u64::MAX,
+            Awaited::Save => self.begin_rdb_save().unwrap_or(u64::MAX),
             Awaited::Dump if self.has_dump_since(self.machine.applied_index()) => {
                 self.machine.applied_index()
             }
-            Awaited::Snapshot | Awaited::Dump => {
+            Awaited::Dump => {
                 self.save();
                 self.machine.applied_index()
             }
@@ -230,14 +247,13 @@ impl<C: Clock> Shell<C> {
     /// Whether the own disk has the log up to an entry that was applied here.
     fn is_synced(&self, index: u64) -> bool {
         let is_always = self.config.appendfsync == Fsync::Always;
-        index != UNSURE && (is_always || self.status.synced_index() >= index)
+        index != UNSURE
+            && !self.config.persistence.is_off()
+            && (is_always || self.status.synced_index() >= index)
     }
 
-    /// What SAVE answers; none while the snapshot is being written.
+    /// Whether the snapshot for a dump was saved; none while it is being written.
     fn is_saved(&self, began: Began) -> Option<Reply<'static>> {
-        if began.index == u64::MAX {
-            return Some(Reply::Error(refusal::SAVING_ALREADY));
-        }
         if self.closing {
             return Some(Reply::Error(refusal::shutting_down()));
         }
@@ -270,12 +286,15 @@ impl<C: Clock> Shell<C> {
 
     /// What a command answers inside MULTI, where nobody waits: what is known.
     pub(crate) fn known_now(&self, client: &Client, awaited: Awaited) -> Reply<'static> {
+        if let Err(error) = self.check_awaitable(awaited) {
+            return Reply::Error(error);
+        }
         match awaited {
             Awaited::Disks(disks) => {
                 let (own, others) = self.count_disks(self.written_by(client));
                 disks.reply(own, others)
             }
-            Awaited::Snapshot | Awaited::Dump => Reply::Error(refusal::NOT_IN_MULTI),
+            Awaited::Save | Awaited::Dump => Reply::Error(refusal::NOT_IN_MULTI),
         }
     }
 

@@ -60,6 +60,7 @@ impl<C: Clock> Shell<C> {
         self.expire_writes(Duration::MAX, error, &unknown);
         self.refuse_reads(Duration::MAX, false, &Reply::Error(error.clone()));
         self.disconnect_waiters_and_listeners(&unknown);
+        self.snapshot_copies.cancel_file(); // a state that may be wrong must not replace the RDB file
         for client in self.clients.values() {
             // The transaction would be based on values that may be wrong.
             let mut session = client.session.borrow_mut();

@@ -3,6 +3,7 @@
 //!
 //! The state is saved first, so that all is in it that was acknowledged before, on any node. Then the newest snapshot is read from the
 //! disk and rewritten piece by piece, when its client has taken the one before: a slow client costs no memory, and no other one waits.
+//! A node without persistence has no snapshot to read, so its client gets a copy of the next one while that is encoded.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -10,10 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::access::DATABASES;
-use steadfast_core::machine::StateMachine;
 use steadfast_core::reply::Reply;
-use steadfast_core::snapshot::Restoring;
 use steadfast_replication::gateway::{Intake, Reading};
 use steadfast_replication::ports::Clock;
 use tokio::sync::mpsc;
@@ -21,7 +19,8 @@ use tokio::sync::mpsc;
 use crate::awaiting::Awaited;
 use crate::budget::Account;
 use crate::client::Client;
-use crate::redis_files::{RdbWriter, Reads};
+use crate::commands::NodeFacts;
+use crate::redis_files::{Converter, FileKind, Reads};
 use crate::refusal;
 use crate::shell::{Owner, Shell, fill};
 
@@ -44,13 +43,9 @@ pub(crate) struct Dumps {
 }
 
 impl Dumps {
-    /// A snapshot of this state begins.
-    pub(crate) fn note_snapshot(&mut self, index: u64, machine: &StateMachine) {
-        let is_plain = (0..DATABASES).all(|db| machine.database_stats(db).subexpiry == 0);
-        self.begun.push_back((index, if is_plain { Reads::Redis70 } else { Reads::Redis74 }));
-        if self.begun.len() > KNOWN_MAX {
-            self.begun.pop_front();
-        }
+    /// Whether a client waits for the bytes of a snapshot.
+    pub(crate) fn are_promised(&self) -> bool {
+        !self.promised.is_empty()
     }
 
     /// Which Redis can read this one, if this node has begun it.
@@ -63,22 +58,19 @@ impl Dumps {
 #[derive(Debug)]
 pub(crate) struct Dump {
     pieces: mpsc::Receiver<Bytes>,
-    state: Restoring,
+    converter: Converter,
     /// What has come of the snapshot and was not read.
     rest: Bytes,
     /// The bytes of the snapshot that were read since the last complete key.
     pending_bytes: usize,
-    reads: Reads,
-    /// None until its head is written.
-    file: Option<RdbWriter>,
     /// Stands at the end: the length is not known before.
     end_mark: String,
 }
 
 impl Dump {
     fn new(pieces: mpsc::Receiver<Bytes>, reads: Reads, end_mark: String) -> Self {
-        let (state, rest) = (Restoring::dumping(), Bytes::new());
-        Self { pieces, state, rest, pending_bytes: 0, reads, file: None, end_mark }
+        let converter = Converter::new(FileKind::Backup, reads, None);
+        Self { pieces, converter, rest: Bytes::new(), pending_bytes: 0, end_mark }
     }
 
     /// Writes some more of it into `out`; false at its end.
@@ -99,36 +91,24 @@ impl Dump {
         }
         let piece = self.rest.split_to(self.rest.len().min(STEP_BYTES));
         self.pending_bytes += piece.len();
-        // A value is held as a whole, and then copied into the output.
+        // A value that has no output yet is held as a whole, and then copied into the output.
         if !account.set_session(DUMP_BYTES + 2 * self.pending_bytes) {
             return Poll::Ready(Err(
                 "this node does not have enough free memory to convert a large value".to_owned(),
             ));
         }
-        let fed = self.state.feed(&piece).map_err(|error| error.to_string());
-        Poll::Ready(fed.and_then(|()| self.write_keys(out)).map(|()| true))
-    }
-
-    fn write_keys(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
-        let keys = self.state.dumped();
-        if keys.is_empty() {
-            return Ok(());
+        let written = out.len();
+        self.converter.feed(&piece, out).map_err(|error| error.to_string())?;
+        if out.len() > written {
+            self.pending_bytes = STEP_BYTES; // the next value may have begun
         }
-        self.pending_bytes = STEP_BYTES; // the next value may have begun
-        let state = self.state.state();
-        let file = self.file.get_or_insert_with(|| RdbWriter::for_state(state, self.reads, out));
-        let all = keys.iter().all(|key| file.key(key, out));
-        all.then_some(()).ok_or_else(|| "a value that needs a later version of RDB".to_owned())
+        Poll::Ready(Ok(true))
     }
 
     fn end(&mut self, out: &mut Vec<u8>) -> Result<bool, String> {
-        if !self.state.is_whole() {
+        if !self.converter.finish(out) {
             return Err("the snapshot could not be read to its end".to_owned());
         }
-        let state = self.state.state();
-        let mut file =
-            self.file.take().unwrap_or_else(|| RdbWriter::for_state(state, self.reads, out));
-        file.end(out);
         out.extend_from_slice(self.end_mark.as_bytes());
         Ok(false)
     }
@@ -138,7 +118,26 @@ impl<C: Clock> Shell<C> {
     /// A SYNC has come to the head of its line, and all that was acknowledged before it is in the state.
     pub(crate) fn await_dump(&mut self, client: &Rc<Client>) {
         let ticket = client.line.borrow_mut().await_head();
-        self.await_at((Rc::clone(client), ticket), Awaited::Dump);
+        if self.config.persistence.is_off() {
+            self.dumps.promised.push_back((Rc::clone(client), ticket));
+            self.save();
+        } else {
+            self.await_at((Rc::clone(client), ticket), Awaited::Dump);
+        }
+    }
+
+    /// Records that a snapshot has begun. On a node without persistence, begins to send it to the clients that wait.
+    pub(crate) fn note_snapshot_for_dumps(&mut self, index: u64, reads: Reads) {
+        self.dumps.begun.push_back((index, reads));
+        if self.dumps.begun.len() > KNOWN_MAX {
+            self.dumps.begun.pop_front();
+        }
+        while self.config.persistence.is_off()
+            && let Some(owner) = self.dumps.promised.pop_front()
+        {
+            let pieces = self.snapshot_copies.add_for_client();
+            self.send_dump(owner, pieces, reads);
+        }
     }
 
     /// Whether the newest snapshot on the disk is an own one that holds this entry.
@@ -162,6 +161,12 @@ impl<C: Clock> Shell<C> {
         let Some(reading) = reading else {
             return fill(&mut self.stirred, &client, ticket, &Reply::Error(refusal::NOT_SAVED));
         };
+        let reads = self.dumps.reads(reading.meta.index).unwrap_or(Reads::Redis74);
+        let _ = reading.from.send(0); // if nobody hears it, no piece comes either, and that is said then
+        self.send_dump((client, ticket), reading.pieces, reads);
+    }
+
+    fn send_dump(&mut self, (client, ticket): Owner, pieces: mpsc::Receiver<Bytes>, reads: Reads) {
         if client.gone.get() || !client.account.set_session(DUMP_BYTES) {
             return fill(
                 &mut self.stirred,
@@ -170,13 +175,11 @@ impl<C: Clock> Shell<C> {
                 &Reply::Error(refusal::NO_MEMORY_FOR_REPLY),
             );
         }
-        let reads = self.dumps.reads(reading.meta.index).unwrap_or(Reads::Redis74);
         let mut draw = || self.figures.read_seed();
         let end_mark = format!("{:016x}{:016x}{:08x}", draw(), draw(), draw() as u32);
-        let _ = reading.from.send(0); // if nobody hears it, no piece comes either, and that is said then
         let mut line = client.line.borrow_mut();
         line.output.extend_from_slice(format!("$EOF:{end_mark}\r\n").as_bytes());
-        *client.dump.borrow_mut() = Some(Box::new(Dump::new(reading.pieces, reads, end_mark)));
+        *client.dump.borrow_mut() = Some(Box::new(Dump::new(pieces, reads, end_mark)));
         line.end_replies();
     }
 }

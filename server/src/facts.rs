@@ -21,6 +21,7 @@ use crate::commands::NodeFacts;
 use crate::config::Config;
 use crate::figures::Figures;
 use crate::process::Process;
+use crate::rdb_save::RdbSaves;
 use crate::refusal;
 use crate::resp::Protocol;
 use crate::session::{Connections, Ends, Session, Usage};
@@ -268,6 +269,7 @@ impl<C: Clock> NodeFacts for Shell<C> {
         self.activity.reset(self.clock.monotonic());
         self.machine.reset_statistics();
         self.figures.reset();
+        self.rdb_saves.reset_statistics();
     }
 
     fn hand_over(&mut self, to: Option<u64>) {
@@ -289,14 +291,16 @@ impl<C: Clock> NodeFacts for Shell<C> {
         self.save_asked || self.snapshot.is_some() || self.status.is_saving()
     }
 
-    fn last_save_ms(&self) -> u64 {
-        match self.status.last_save_ms() {
-            0 => self.figures.started_ms,
-            saved => saved,
-        }
+    fn save_rdb(&mut self) -> Result<(), ReplyError> {
+        self.begin_rdb_save().map(drop)
     }
 
-    fn shut_down(&mut self) {
+    fn rdb_saves(&self) -> &RdbSaves {
+        &self.rdb_saves
+    }
+
+    fn shut_down(&mut self, saves: Option<bool>) {
+        self.rdb_saves.note_shutdown_option(saves);
         self.shutdown_asked = true;
         self.wakes().flush.notify_one();
     }

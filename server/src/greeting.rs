@@ -14,10 +14,14 @@ pub(crate) fn greet(config: &Config) {
 
 fn what_it_is(config: &Config) -> [String; 3] {
     let kind = match config.members.len() {
+        0 if config.persistence.is_off() => "one node without persistence".to_owned(),
         0 => "one durable node".to_owned(),
         _ => format!("node {} of a cluster", config.node_id),
     };
     let durable = match config.appendfsync {
+        _ if config.persistence.is_off() => {
+            "none, unless a client asks for an RDB file with SAVE or BGSAVE"
+        }
         Fsync::Always if config.members.len() > 1 => {
             "a write is answered when it is on the disks of most nodes"
         }
@@ -61,7 +65,18 @@ fn to_mind(config: &Config) -> Vec<String> {
             )
         });
     }
-    if config.appendfsync != Fsync::Always {
+    if config.persistence.is_off() {
+        lines.push(
+            "persistence is off (--save \"\" --appendonly no): the data are only in memory, and a restart loses all of them, including locks"
+                .to_owned(),
+        );
+    } else if config.persistence.is_asked_to_be_off() {
+        lines.push(format!(
+            "--save \"\" --appendonly no does not switch persistence off in a cluster: this node stays durable and writes its log to {}, \
+             because a member that forgot its votes and entries could make the others lose acknowledged writes",
+            config.dir
+        ));
+    } else if config.appendfsync != Fsync::Always {
         lines.push("a loss of power takes the last writes, though they were answered: --appendfsync always keeps them".to_owned());
     }
     lines

@@ -66,6 +66,7 @@ impl<C: Clock> Shell<C> {
         }
         self.look_at_activity(now);
         self.scrub(now);
+        self.advance_rdb_save(now);
         self.limit_replay_work();
         if now >= self.idle_looked + IDLE_LOOK {
             self.idle_looked = now;
@@ -137,7 +138,9 @@ impl<C: Clock> Shell<C> {
         let until = self.log_time().0 + REST.as_millis() as u64;
         let is_due = self.machine.next_deadline().is_some_and(|due| due.0 <= until);
         let is_in_service = self.serving && !self.closing && self.status.leader_id() != 0;
-        self.rests = is_in_service && !is_due && !self.is_waited_for() && self.pause.is_none();
+        let is_busy =
+            self.is_waited_for() || self.pause.is_some() || self.rdb_saves.began().is_some();
+        self.rests = is_in_service && !is_due && !is_busy;
         self.rests
     }
 

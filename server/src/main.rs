@@ -4,17 +4,20 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
+use std::time::Duration;
 
+use steadfast_replication::ports::Disk;
 use steadfast_server::adapters::{
-    ApplyTracker, ClientNet, Credentials, FileDisk, PeerNet, PidFile, SpillingAllocator,
+    ApplyTracker, ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator,
     SystemClock, SystemProcess, draw_entropy, fit_open_files, learn_memory_limit, set_up_allocator,
     stop_signal,
 };
 use steadfast_server::cli::{Command, CommandLine, server_options, server_version};
 use steadfast_server::config::{Config, LogFormat, Started};
+use steadfast_server::migration::Predecessor;
 use steadfast_server::{
-    Parts, Placement, check_tool, client_tool, cluster_tool, container, inspect_tool, logs,
-    metrics, migration, recover_tool, run,
+    Parts, Placement, RdbDirectory, check_tool, client_tool, cluster_tool, container, inspect_tool,
+    logs, metrics, migration, recover_tool, run,
 };
 use tokio::runtime::{Builder, LocalOptions};
 
@@ -22,6 +25,9 @@ const _: () = assert!(
     !steadfast_core::canary::POSSIBLE,
     "the program is never built with planted bugs: leave the feature `canaries` to steadfast-sim"
 );
+
+/// A pause between scrubs that no process outlives.
+const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 #[global_allocator]
 static ALLOCATOR: SpillingAllocator = SpillingAllocator::new();
@@ -100,9 +106,33 @@ fn start(mut config: Config) -> Result<(), String> {
     fit_open_files(&mut config);
     learn_memory_limit(&mut config);
     let credentials = Credentials::new(&config.tls)?;
+    migration::warn_of_dump_in_working_directory(&config);
+    // Backup scripts find the RDB file by CONFIG GET dir, from another working directory.
+    if let Some(dir) = std::path::absolute(&config.dir).ok().as_deref().and_then(Path::to_str) {
+        dir.clone_into(&mut config.dir);
+    }
+    if config.persistence.is_off() {
+        config.scrub_pause = NEVER; // there is nothing to read back
+        let rdb_directory = RdbDirectory::new(&config.dir, None);
+        let predecessor = migration::predecessor_in_memory(&config, &rdb_directory)?;
+        return run_on(NullDisk::default(), config, credentials, rdb_directory, predecessor);
+    }
     let disk = FileDisk::open(&config.dir)?;
     limit_allocator(&config, config.dir.as_ref());
-    let predecessor = migration::predecessor(&config, &disk)?;
+    let handle = disk.handle().map_err(|error| format!("cannot start: {error}"))?;
+    let rdb_directory = RdbDirectory::new(&config.dir, Some(handle));
+    let predecessor = migration::predecessor(&config, &disk, &rdb_directory)?;
+    run_on(disk, config, credentials, rdb_directory, predecessor)
+}
+
+/// Runs the node on `disk` until it ends.
+fn run_on(
+    disk: impl Disk,
+    config: Config,
+    credentials: Credentials,
+    rdb_directory: RdbDirectory,
+    predecessor: Option<Predecessor>,
+) -> Result<(), String> {
     let questions = metrics::open(&config)?;
     let _pid_file = PidFile::write(&config.pidfile);
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
@@ -111,7 +141,7 @@ fn start(mut config: Config) -> Result<(), String> {
         runtime.spawn_local(container::bury_orphans());
     }
     let seed = draw_entropy();
-    let tracker = Rc::new(ApplyTracker::new(&config.dir));
+    let tracker = Rc::new(ApplyTracker::new((!config.persistence.is_off()).then_some(&config.dir)));
     let stop = stop_signal(config.dir.clone().into());
     let parts = Parts {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),
@@ -123,6 +153,7 @@ fn start(mut config: Config) -> Result<(), String> {
         observer: tracker.clone(),
         placement: Placement::Threads,
         predecessor,
+        rdb_directory: Some(rdb_directory),
         questions,
     };
     let ended = runtime.block_on(run(config, parts, stop));

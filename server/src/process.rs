@@ -18,13 +18,29 @@ pub trait Process {
     /// Has the allocator give back to the system what is not used.
     fn release_memory(&self) {}
 
-    /// Stops the process as SIGTERM does, which works even if a script blocks the event loop.
+    /// Stops the process for `SHUTDOWN NOSAVE` as SIGTERM does, which works even if a script blocks the event loop.
     fn request_stop(&self) {}
 
     /// Whether SIGTERM or SIGINT has arrived, even if the event loop has not noticed yet.
     fn is_stop_requested(&self) -> bool {
         false
     }
+
+    /// Why the process is stopping, if a signal or [`Self::request_stop`] has asked for that.
+    fn stop_cause(&self) -> Option<StopCause> {
+        None
+    }
+}
+
+/// A request to stop the process that does not come through the event loop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StopCause {
+    /// SIGTERM.
+    Terminate,
+    /// SIGINT.
+    Interrupt,
+    /// `SHUTDOWN NOSAVE` during a long script.
+    ShutdownNosave,
 }
 
 impl Process for () {}

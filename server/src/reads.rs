@@ -18,6 +18,10 @@ type Batch<R> = Vec<(Duration, R)>;
 #[derive(Debug)]
 pub(crate) struct Rounds<R> {
     round: u64,
+    /// Whether the next round is to begin even without a read.
+    is_requested: bool,
+    /// The last round that was answered, and its index.
+    answered: (u64, u64),
     gathering: Batch<R>,
     underway: Option<Batch<R>>,
     /// Reads whose index is known, by index, until the state is there.
@@ -30,6 +34,8 @@ impl<R> Rounds<R> {
     pub(crate) const fn new() -> Self {
         Self {
             round: 0,
+            is_requested: false,
+            answered: (0, 0),
             gathering: Vec::new(),
             underway: None,
             confirmed: VecDeque::new(),
@@ -51,11 +57,23 @@ impl<R> Rounds<R> {
         }
     }
 
+    /// Requests a round without a read, and returns its number for [`Self::index_of`].
+    pub(crate) const fn request(&mut self) -> u64 {
+        self.is_requested = true;
+        self.round + 1
+    }
+
+    /// A read index that is valid for `round`, once that round or a later one has been answered.
+    pub(crate) fn index_of(&self, round: u64) -> Option<u64> {
+        (self.answered.0 >= round).then_some(self.answered.1)
+    }
+
     /// Begins a round if one is wanted and none is under way; answers its number, which is never used again.
     pub(crate) fn begin(&mut self) -> Option<u64> {
-        if self.gathering.is_empty() || self.underway.is_some() {
+        if self.gathering.is_empty() && !self.is_requested || self.underway.is_some() {
             return None;
         }
+        self.is_requested = false;
         self.round += 1;
         self.underway = Some(std::mem::take(&mut self.gathering));
         Some(self.round)
@@ -68,6 +86,7 @@ impl<R> Rounds<R> {
             return;
         }
         let Some(reads) = self.underway.take() else { return };
+        self.answered = (round, index);
         reads.iter().map(|(_, read)| read).for_each(confirm);
         let at = self.confirmed.partition_point(|(other, _)| *other <= index);
         self.confirmed.insert(at, (index, reads));

@@ -98,7 +98,20 @@ pub(crate) fn does_not_lead(leader: u64) -> ReplyError {
 /// BGSAVE and SAVE while a snapshot is being taken.
 pub(crate) const SAVING_ALREADY: ReplyError =
     ReplyError::fixed("ERR Background save already in progress");
-/// SAVE.
+/// SAVE, when the RDB file could not be written.
+pub(crate) fn save_failed(why: &str) -> ReplyError {
+    ReplyError::made(format!("ERR {why}. The previous file and the node's data are unchanged"))
+}
+/// WAITAOF on a node without persistence, in Redis's words.
+pub(crate) const NO_LOCAL_DISK: ReplyError = ReplyError::fixed(
+    "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+);
+/// RAFT ADD on a node without persistence.
+pub(crate) const NO_CLUSTER_WITHOUT_DISK: ReplyError = ReplyError::fixed(
+    "ERR this node runs without persistence, and members of a cluster need a disk. Nothing was changed. To keep its data, run SAVE, \
+     restart it with --node-id 1 --cluster 1=host:port, and add the others then",
+);
+/// SYNC.
 pub(crate) const NOT_SAVED: ReplyError = ReplyError::fixed(
     "ERR the snapshot could not be saved, and this node's own log says why; every acknowledged write is in the log all the same",
 );

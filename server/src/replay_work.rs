@@ -104,6 +104,9 @@ impl<C: Clock> Shell<C> {
 
     /// Whether the shutdown should keep the log open for a snapshot. Requests that snapshot, once.
     pub(crate) fn awaits_last_snapshot(&mut self) -> bool {
+        if self.config.persistence.is_off() {
+            return false;
+        }
         if self.check_state_health().is_err() {
             return false; // a replay from the older snapshot may still give the right state
         }

@@ -150,6 +150,7 @@ impl<C: Clock> Shell<C> {
         }
         let before = std::mem::replace(&mut self.machine, machine);
         self.replay_work.reset();
+        self.rdb_saves.note_new_state(&self.machine);
         self.follow_users(&self.machine.users().changes_since(before.users()));
         self.close_subscribers(&before); // what was published meanwhile never comes by here
         self.outdate_copies();

@@ -28,6 +28,7 @@ use crate::listeners::{self, Listeners};
 use crate::metrics::{self, Question};
 use crate::migration::{Predecessor, serve_first};
 use crate::process::Process;
+use crate::rdb_save::RdbDirectory;
 use crate::shell::{SharedShell, Shell};
 use crate::{housekeeping, reclaim, restore, snapshots, turns};
 
@@ -55,6 +56,8 @@ pub struct Parts<N, P, D, C> {
     pub placement: Placement,
     /// What was in the data directory before this node, and comes in first.
     pub predecessor: Option<Predecessor>,
+    /// Where SAVE writes the RDB file; none in the simulator.
+    pub rdb_directory: Option<RdbDirectory>,
     /// What the port for figures asks (`metrics::open`), if there is one.
     pub questions: Option<mpsc::Receiver<Question>>,
 }
@@ -145,6 +148,7 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
         observer,
         placement,
         predecessor,
+        rdb_directory,
         questions,
     } = parts;
     let entrances = listeners::open(&net, &config).await?;
@@ -168,6 +172,7 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
     let shell: SharedShell<C> =
         Rc::new(RefCell::new(Shell::new(config, clock, status, intake, origin, observer)));
     shell.borrow_mut().begin_as(process);
+    shell.borrow_mut().rdb_saves.set_directory(rdb_directory);
     let reads_tls = net.clone();
     shell.borrow_mut().read_tls = Box::new(move |settings| reads_tls.read_tls(settings));
     let wakes = shell.borrow().wakes();

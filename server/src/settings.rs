@@ -37,6 +37,7 @@ pub(crate) fn asked(
         if pairs.iter().take(at).any(|[earlier, _]| earlier.eq_ignore_ascii_case(name)) {
             return Err(settings::refusal(&String::from_utf8_lossy(name), "duplicate parameter"));
         }
+        check_protected(&config, name, true)?;
         match Settings::default().set(name, value) {
             None => config.set(name, value)?,
             Some(outcome) => {
@@ -52,6 +53,23 @@ pub(crate) fn asked(
     let shared =
         (shared.len() > head.len()).then(|| shared.into_iter().map(<[u8]>::to_vec).collect());
     Ok((config, shared))
+}
+
+/// Checks that `enable-protected-configs` lets a client change the setting `name`.
+///
+/// # Errors
+/// Redis's text.
+pub(crate) fn check_protected(
+    config: &Config,
+    name: &[u8],
+    is_local_client: bool,
+) -> Result<(), ReplyError> {
+    if name.eq_ignore_ascii_case(b"dbfilename")
+        && !config.allows_protected_settings(is_local_client)
+    {
+        return Err(settings::refusal("dbfilename", "can't set protected config"));
+    }
+    Ok(())
 }
 
 impl<C: Clock> Shell<C> {

@@ -40,6 +40,7 @@ use crate::logs;
 use crate::lookahead::Lookahead;
 use crate::pause::Pause;
 use crate::process::Process;
+use crate::rdb_save::RdbSaves;
 use crate::reads::Rounds;
 use crate::refusal;
 use crate::replay_work::ReplayWork;
@@ -47,6 +48,7 @@ use crate::replies::Replies;
 use crate::restore::Restore;
 use crate::run::Observer;
 use crate::session::Consistency;
+use crate::snapshot_copies::SnapshotCopies;
 use crate::surroundings::{LuaSurroundings, contain_read};
 use crate::tracking::{Own, Tracking};
 use crate::wishes::Wishes;
@@ -132,7 +134,9 @@ pub(crate) struct Shell<C> {
     pub(crate) known_leader: u64,
     /// A client said SHUTDOWN.
     pub(crate) shutdown_asked: bool,
-    /// A client said BGSAVE, and no snapshot has begun since.
+    pub(crate) rdb_saves: RdbSaves,
+    pub(crate) snapshot_copies: SnapshotCopies,
+    /// A snapshot was requested, and none has begun since.
     pub(crate) save_asked: bool,
     pub(crate) replay_work: ReplayWork,
     pub(crate) wishes: Wishes,
@@ -219,6 +223,8 @@ impl<C: Clock> Shell<C> {
             departed: Vec::new(),
             known_leader: 0,
             shutdown_asked: false,
+            rdb_saves: RdbSaves::new(started, wall_ms),
+            snapshot_copies: SnapshotCopies::default(),
             save_asked: false,
             replay_work: ReplayWork::default(),
             wishes: Wishes::default(),
@@ -623,6 +629,7 @@ impl<C: Clock> Shell<C> {
         // A diverged node refuses commands on its data, but must accept the RAFT commands that let its repair go on.
         if own.is_some() && !self.serving {
             self.serving = true;
+            self.rdb_saves.start_counting(&self.machine);
             self.observer.serving();
             self.greet_early();
             let differing = self.config.differing(self.machine.settings());
@@ -688,8 +695,6 @@ impl<C: Clock> Shell<C> {
         }
     }
 
-    // ---- time ------------------------------------------------------------------------------------------------
-
     // ---- the end ---------------------------------------------------------------------------------------------
 
     /// Runs no further command; what is under way is finished, then the log is closed.
@@ -706,7 +711,7 @@ impl<C: Clock> Shell<C> {
     /// Once nobody waits for an answer any more. Without a quorum that is when all were told that the outcome is unknown.
     pub(crate) fn close_log(&mut self) {
         let may_close = self.closing && !self.log_closing && !self.batches.owes_answers();
-        if may_close && !self.awaits_last_snapshot() {
+        if may_close && !self.awaits_rdb_save_at_shutdown() && !self.awaits_last_snapshot() {
             self.log_closing = true;
             self.send(Intake::Shutdown);
         }

@@ -15,7 +15,9 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::config::Config;
+use crate::redis_files::Reads;
 use crate::shell::{SharedShell, Shell};
+use crate::snapshot_copies;
 
 /// Rest after a step, in multiples of what the step took: the event loop spends at most a quarter of its time on a snapshot, but for what
 /// writes make it owe.
@@ -33,6 +35,7 @@ pub(crate) async fn write<C: Clock>(shell: SharedShell<C>, begun: Rc<Notify>) {
         let mut owed = 0;
         loop {
             let Some(pieces) = shell.borrow().snapshot.clone() else { break };
+            snapshot_copies::wait_for_capacity(&shell).await;
             let room = pieces.clone().reserve_owned().await;
             let bytes = next_step(&shell.borrow().config, &mut owed);
             let took = shell.borrow_mut().step_snapshot(&pieces, room.ok(), bytes);
@@ -55,6 +58,7 @@ pub(crate) async fn write<C: Clock>(shell: SharedShell<C>, begun: Rc<Notify>) {
             let shell = shell.borrow();
             owed = owed_for(&shell.config, shell.machine.frozen_bytes().saturating_sub(kept));
         }
+        shell.borrow_mut().snapshot_copies.clear();
     }
 }
 
@@ -90,16 +94,31 @@ impl<C: Clock> Shell<C> {
             mark::reached(Mark::SnapshotWithDeadlines);
         }
         self.save_asked = false;
+        let is_read = self.rdb_saves.awaits_snapshot() || self.dumps.are_promised();
+        if self.config.persistence.is_off() && !is_read {
+            return self.skip_snapshot(&pieces);
+        }
         let began = self.clock.monotonic();
         self.machine.limit_memory(self.config.apply_bytes_max());
         let index = self.machine.begin_snapshot();
         self.note_step(began);
         self.replay_work.begin_snapshot(index, self.status.snapshot_index());
-        self.dumps.note_snapshot(index, &self.machine);
-        self.activity.saves.begin(self.machine.revision(), began);
+        let reads = Reads::of(&self.machine);
+        self.snapshot_copies.clear();
+        self.copy_snapshot_to_file(index, reads);
+        self.note_snapshot_for_dumps(index, reads);
+        self.activity.saves.begin(began);
         self.send(Intake::SnapshotBegun { index });
         self.snapshot = Some(pieces);
         self.wakes.snapshot.notify_one();
+    }
+
+    /// Hands replication an empty snapshot, after which it forgets its log. A node without persistence would never read a real one.
+    fn skip_snapshot(&mut self, pieces: &mpsc::Sender<Piece>) {
+        let index = self.machine.applied_index();
+        self.replay_work.reset();
+        self.send(Intake::SnapshotBegun { index });
+        drop(pieces.try_send(Piece { bytes: Bytes::new(), is_last: true })); // fails only if replication has ended
     }
 
     /// How much of the memory is used up that what a snapshot under way keeps may take: from 1 on writes wait for it, and the nearer to
@@ -154,7 +173,9 @@ impl<C: Clock> Shell<C> {
         self.note_snapshot_progress();
         self.activity.saves.keeps(self.machine.frozen_bytes());
         if !bytes.is_empty() || is_last {
-            room.send(Piece { bytes: Bytes::from(bytes), is_last });
+            let bytes = Bytes::from(bytes);
+            self.snapshot_copies.send(&bytes);
+            room.send(Piece { bytes, is_last });
         }
         if is_last {
             self.snapshot = None;

@@ -65,6 +65,16 @@ impl Sorted {
         })
     }
 
+    /// Splits an entry into its field or member and the bytes that follow.
+    pub(crate) fn split(entry: &[u8]) -> Option<(&[u8], &[u8])> {
+        word_and_rest(entry)
+    }
+
+    /// The bytes that follow a field or member in its entry.
+    pub(crate) fn value_of(&self, word: &[u8]) -> Option<&[u8]> {
+        self.find(&beginning_of(word)).map(|(_, rest)| rest)
+    }
+
     pub(crate) const fn entries(&self) -> &Tree {
         &self.entries
     }

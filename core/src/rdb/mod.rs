@@ -5,9 +5,11 @@
 //! 7.0 reads; read is what Redis up to 7.4 writes for the types that there are here, and what older ones did.
 
 mod crc64;
+mod deferred;
 pub(crate) mod libraries;
 mod listpack;
 mod lzf;
+pub(crate) mod parts;
 mod read;
 mod stream;
 mod write;
@@ -23,6 +25,7 @@ use crate::record::{NEVER, Value};
 use read::Reader;
 
 pub use crc64::crc64;
+pub use deferred::DeferredValue;
 
 /// The version that is written; of hashes whose fields have deadlines, which Redis 7.0 does not know.
 const VERSION_WRITTEN: u16 = 10;
@@ -151,6 +154,21 @@ fn body(payload: &[u8]) -> Result<&[u8], Refusal> {
 /// The string of an RDB file, which may stand there as a number or compressed; none if it is none.
 pub fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
     Reader::new(packed, &Budget::default()).string().map(Cow::into_owned)
+}
+
+/// The entries of a listpack, with integers as decimal text. `None` if the bytes are not a listpack.
+pub fn listpack_entries(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let mut entries = listpack::Entries::new(bytes)?;
+    let mut found = Vec::new();
+    while let Some(entry) = entries.next()? {
+        found.push(entry.into_owned());
+    }
+    Some(found)
+}
+
+/// Appends a length in the encoding of RDB files.
+pub fn put_length(out: &mut Vec<u8>, length: u64) {
+    write::put_length(out, length);
 }
 
 #[cfg(test)]

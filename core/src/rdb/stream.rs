@@ -14,8 +14,8 @@ use crate::collections::{Entry, Group, Id, Stream};
 use crate::number::{int_bytes, parse_int};
 
 /// Entries and bytes of a listpack: `stream-node-max-entries` and `stream-node-max-bytes`.
-const NODE_ENTRIES_MAX: usize = 100;
-const NODE_BYTES_MAX: usize = 4096;
+pub(super) const NODE_ENTRIES_MAX: usize = 100;
+pub(super) const NODE_BYTES_MAX: usize = 4096;
 /// A listpack stores shared field names once, but they are processed again for each entry. This limits the bytes processed, as a multiple
 /// of the listpack's size. A listpack of no more entries than this always passes.
 const NAME_EXPANSION_MAX: usize = 1024;
@@ -34,11 +34,8 @@ const RECORD_BYTES: usize = 64;
 pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
     let (mut nodes, mut count, mut node, mut bytes) = (Vec::new(), 0, Vec::new(), 0);
     let mut put_node = |node: &mut Vec<Entry<'_>>| {
-        if let Some(first) = node.first() {
-            put_bytes(&mut nodes, &raw(first.id));
-            put_bytes(&mut nodes, &packed(node));
-            count += 1;
-        }
+        count += u64::from(!node.is_empty());
+        put_entries(&mut nodes, node);
         node.clear();
     };
     for entry in stream.range(Id::MIN, Id::MAX) {
@@ -54,8 +51,21 @@ pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
     out.push(kind::STREAM_LISTPACKS_2);
     put_length(out, count);
     out.append(&mut nodes);
-    let (head, first) = (stream.head(), stream.first().map_or(Id::MIN, |entry| entry.id));
-    put_length(out, stream.len() as u64);
+    put_metadata(out, stream, (stream.len(), stream.first().map_or(Id::MIN, |entry| entry.id)));
+}
+
+/// Appends one node with these entries, if there are any.
+pub(super) fn put_entries(out: &mut Vec<u8>, entries: &[Entry<'_>]) {
+    if let Some(first) = entries.first() {
+        put_bytes(out, &raw(first.id));
+        put_bytes(out, &packed(entries));
+    }
+}
+
+/// Appends what follows the nodes of a stream that has `length` entries, the first of which has the ID `first`.
+pub(super) fn put_metadata(out: &mut Vec<u8>, stream: &Stream, (length, first): (usize, Id)) {
+    let head = stream.head();
+    put_length(out, length as u64);
     [head.last, first, head.deleted].iter().for_each(|id| put_id(out, *id));
     put_length(out, head.added);
     put_length(out, stream.ledger.group_count() as u64);

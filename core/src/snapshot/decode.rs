@@ -17,7 +17,7 @@ use crate::gateway::{Dropped, Gateway};
 use crate::hash::SLOTS;
 use crate::machine::{GatewayState, StateMachine};
 use crate::pubsub::{Kind, Subscriber};
-use crate::rdb;
+use crate::rdb::{self, DeferredValue};
 use crate::record::{Item, NEVER, Record, Value, tag};
 use crate::script::sha1_hex;
 use crate::stamp::{Stamp, UnixMillis};
@@ -90,8 +90,25 @@ pub struct Dumped {
     pub key: Vec<u8>,
     /// When it ends, in milliseconds of Unix time; none if it does not.
     pub expires_at: Option<u64>,
-    /// The value, as RESTORE takes it.
+    /// The value or a part of it, as `part` says.
     pub payload: Vec<u8>,
+    /// How much of the value the payload holds.
+    pub part: DumpedPart,
+}
+
+/// How much of a value a [`Dumped`] holds. A large value that spans several sections of a snapshot comes in parts.
+#[derive(Debug)]
+pub enum DumpedPart {
+    /// The whole value, as RESTORE takes it.
+    Whole,
+    /// The RDB type and the beginning of the value.
+    First,
+    /// The next bytes of the value that began last. The key is left empty.
+    Next,
+    /// A block of the next `Deferred` value, which the caller must keep. The key is left empty.
+    Block,
+    /// A value that is written from the blocks that came before it. The payload is empty.
+    Deferred(Box<DeferredValue>),
 }
 
 /// How far a snapshot was read.
@@ -400,7 +417,13 @@ impl Items<'_> {
         if item.as_ref().record.is_live(now) {
             let expires_at = Some(item.record.expires_at).filter(|at| *at != NEVER);
             let payload = rdb::dump(&item.record.value, now);
-            dumped.push(Dumped { db, key: item.key.into(), expires_at, payload });
+            dumped.push(Dumped {
+                db,
+                key: item.key.into(),
+                expires_at,
+                payload,
+                part: DumpedPart::Whole,
+            });
         }
         true
     }
@@ -415,13 +438,57 @@ struct CutItem {
     /// All but its value.
     record: Record,
     value: Reading,
+    /// The value's tag, and its length in bytes or elements.
+    tag: u8,
+    length: usize,
+    /// Whether a part of the value has been dumped.
+    has_dumped_part: bool,
 }
 
 impl CutItem {
+    /// Dumps what has been read of a value that is too large for one section. False if the value is not dumped in parts.
+    fn dump_part(&mut self, items: &mut Items<'_>) -> bool {
+        let Some(dumped) = &mut items.dumped else { return false };
+        let (now, is_whole) = (items.machine.last_stamp().time.0, self.value.is_whole());
+        if is_whole && !self.has_dumped_part {
+            return false;
+        }
+        let mut parts = Vec::new();
+        if let Some(head) = rdb::parts::head(self.tag, self.length) {
+            let is_first = !self.has_dumped_part;
+            let (mut payload, part) =
+                if is_first { (head, DumpedPart::First) } else { (Vec::new(), DumpedPart::Next) };
+            self.value.drain(self.tag, &mut payload);
+            parts.push((payload, part));
+        } else if let Some(deferred) = self.value.defer(now) {
+            let blocks = deferred.iter_mut().flat_map(|value| value.take_blocks(is_whole));
+            parts.extend(blocks.map(|block| (block, DumpedPart::Block)));
+            parts.extend(
+                deferred
+                    .take_if(|_| is_whole)
+                    .map(|value| (Vec::new(), DumpedPart::Deferred(value))),
+            );
+        } else {
+            return false;
+        }
+        self.has_dumped_part = true;
+        let expires_at = Some(self.record.expires_at).filter(|at| *at != NEVER);
+        for (payload, part) in parts.into_iter().filter(|_| self.record.expires_at > now) {
+            let has_key = matches!(part, DumpedPart::First | DumpedPart::Deferred(_));
+            let key = if has_key { self.key.clone() } else { Vec::new() };
+            dumped.push(Dumped { db: self.db, key, expires_at, payload, part });
+        }
+        true
+    }
+
     /// Puts an item in its place whose value is whole; answers one that is not.
     fn settle(mut self, items: &mut Items<'_>) -> Result<Option<Self>, SnapshotError> {
+        let is_dumped = self.dump_part(items);
         if !self.value.is_whole() {
             return Ok(Some(self));
+        }
+        if is_dumped {
+            return Ok(None);
         }
         self.record.value = self.value.finish()?;
         let restored = items.put(self.db, self.slot, self.key, self.record);
@@ -456,7 +523,9 @@ fn slot_section(
         body.0 = value.feed(body.0)?;
         let value_to_come = Value::string(b"");
         let record = Record { value: value_to_come, expires_at, changed, granted, is_lock };
-        let cut = CutItem { db, slot, key, record, value }.settle(items)?;
+        let item =
+            CutItem { db, slot, key, record, value, tag: kind, length, has_dumped_part: false };
+        let cut = item.settle(items)?;
         if cut.is_some() {
             return Ok(cut);
         }

@@ -40,7 +40,7 @@ mod value;
 
 use core::fmt;
 
-pub use decode::{Dumped, Restoring};
+pub use decode::{Dumped, DumpedPart, Restoring};
 pub(crate) use encode::{Encoding, encode};
 pub(crate) use frozen::{Frozen, Written};
 

@@ -10,7 +10,8 @@ use crate::collections::{
     BoxedSet, Hash, HashForm, Ints, List, ListTree, Packed, Set, Sorted, Stream, Timed, Zset,
     ZsetTree, length_and_rest,
 };
-use crate::record::{Value, tag};
+use crate::rdb::{self, DeferredValue};
+use crate::record::{Content, Value, tag};
 
 /// A value that is being read.
 #[derive(Debug)]
@@ -27,6 +28,8 @@ pub(super) enum Reading {
         ends: usize,
         /// The beginning of the next one.
         part: Vec<u8>,
+        /// If set, it takes the entries instead of `value`.
+        deferred: Option<Box<DeferredValue>>,
     },
 }
 
@@ -64,7 +67,9 @@ impl Reading {
         };
         Ok(match value {
             None => Self::Bytes { tag, length, bytes: Vec::new() },
-            Some(value) => Self::Entries { value, left: length, ends, part: Vec::new() },
+            Some(value) => {
+                Self::Entries { value, left: length, ends, part: Vec::new(), deferred: None }
+            }
         })
     }
 
@@ -76,10 +81,14 @@ impl Reading {
                 bytes.extend_from_slice(own);
                 Ok(rest)
             }
-            Self::Entries { value, left, ends, part } => {
+            Self::Entries { value, left, ends, part, deferred } => {
+                let mut push = |entry: &[u8], is_end| match deferred {
+                    Some(deferred) => deferred.push(entry, is_end),
+                    None => push_entry(value, entry, is_end),
+                };
                 let mut rest = piece;
                 while *left > 0 && !rest.is_empty() {
-                    rest = feed_entry(value, left, *ends, part, rest)?;
+                    rest = feed_entry(&mut push, left, *ends, part, rest)?;
                 }
                 Ok(rest)
             }
@@ -93,6 +102,38 @@ impl Reading {
         }
     }
 
+    /// Appends what has been read since the last call to `out` in RDB encoding, and frees it. `tag` is the value's, and must have an
+    /// [`rdb::parts::head`].
+    pub(super) fn drain(&mut self, tag: u8, out: &mut Vec<u8>) {
+        match self {
+            Self::Bytes { length, bytes, .. } => {
+                *length -= bytes.len();
+                out.append(bytes);
+            }
+            Self::Entries { value, .. } => {
+                rdb::parts::put_elements(out, value);
+                if let Ok(Self::Entries { value: empty, .. }) = Self::new(tag, 0, 0) {
+                    *value = empty;
+                }
+            }
+        }
+    }
+
+    /// Moves the entries of a stream or a hash with field deadlines into a [`DeferredValue`], which also takes the entries that follow.
+    /// Returns where that is stored, or `None` for other types. `now` is the snapshot's log time.
+    pub(super) fn defer(&mut self, now: u64) -> Option<&mut Option<Box<DeferredValue>>> {
+        let Self::Entries { value, deferred, .. } = self else { return None };
+        if let Content::Entries { tree, ends: Some(ends), .. } = value.content() {
+            let mut taken = DeferredValue::new(matches!(value, Value::Stream(_)), now);
+            let elements = tree.iter_from(0).map(|entry| (entry, false));
+            for (entry, is_end) in elements.chain(ends.iter_from(0).map(|entry| (entry, true))) {
+                taken.push(entry, is_end); // it was checked when it was read
+            }
+            (*value, *deferred) = (Value::default(), Some(Box::new(taken)));
+        }
+        deferred.is_some().then_some(deferred)
+    }
+
     /// The value, which is whole.
     pub(super) fn finish(self) -> Result<Value, SnapshotError> {
         match self {
@@ -104,7 +145,7 @@ impl Reading {
 
 /// Takes one entry, or what there is of it.
 fn feed_entry<'b>(
-    value: &mut Value,
+    push: &mut impl FnMut(&[u8], bool) -> bool,
     left: &mut usize,
     ends: usize,
     part: &mut Vec<u8>,
@@ -115,7 +156,7 @@ fn feed_entry<'b>(
         && let Some((entry, rest)) = rest.split_at_checked(length)
     {
         *left -= 1;
-        return if push_entry(value, entry, *left < ends) { Ok(rest) } else { Err(NO_VALUE) };
+        return if push(entry, *left < ends) { Ok(rest) } else { Err(NO_VALUE) };
     }
     // It was cut: gathered first its length, then the rest of it.
     let missing = match length_and_rest(part) {
@@ -129,7 +170,7 @@ fn feed_entry<'b>(
         && entry.len() == length
     {
         *left -= 1;
-        if !push_entry(value, entry, *left < ends) {
+        if !push(entry, *left < ends) {
             return Err(NO_VALUE);
         }
         part.clear();

@@ -1,4 +1,4 @@
-//! Snapshots as this node took them: when the one under way began, how long the last took, and what has changed since.
+//! Snapshots as this node took them: when the one under way began, and how long the last took.
 
 use std::time::Duration;
 
@@ -15,18 +15,15 @@ pub struct Saves {
     pub began: Option<Duration>,
     /// When the last one was durable, as replication publishes it.
     last_save_ms: u64,
-    /// The state's revision when the one under way began, and that of the last durable one.
-    revision: u64,
-    saved_revision: u64,
     /// The most that the state kept for the one that was begun last, and for the one before it, because it changed before it was written:
     /// bytes.
     kept: [u64; 2],
 }
 
 impl Saves {
-    /// The state is written down as it is at this revision.
-    pub(crate) fn begin(&mut self, revision: u64, now: Duration) {
-        (self.began, self.revision) = (Some(now), revision);
+    /// A snapshot begins.
+    pub(crate) fn begin(&mut self, now: Duration) {
+        self.began = Some(now);
         self.kept = [0, self.kept[0]];
     }
 
@@ -51,13 +48,7 @@ impl Saves {
             self.last_save_ms = last_save_ms;
             self.count += 1;
             self.last_took = Some(now.saturating_sub(began));
-            self.saved_revision = self.revision;
         }
-    }
-
-    /// Changes that the last durable snapshot does not have.
-    pub fn changes_since(&self, revision: u64) -> u64 {
-        revision.saturating_sub(self.saved_revision)
     }
 }
 
@@ -70,16 +61,16 @@ mod tests {
     fn only_durable_snapshots_count() {
         let at = Duration::from_secs;
         let mut saves = Saves::default();
-        saves.begin(5, at(1));
+        saves.begin(at(1));
         saves.look(true, 0, at(2));
         saves.keeps(300);
         saves.keeps(200);
-        assert_eq!((saves.count, saves.changes_since(7), saves.kept()), (0, 7, (300, 0)));
+        assert_eq!((saves.count, saves.kept()), (0, (300, 0)));
         saves.look(false, 9, at(4));
-        assert_eq!((saves.count, saves.changes_since(7)), (1, 2));
+        assert_eq!(saves.count, 1);
         assert_eq!((saves.last_took, saves.began, saves.has_failed), (Some(at(3)), None, false));
-        saves.begin(8, at(5));
+        saves.begin(at(5));
         saves.look(false, 9, at(6));
-        assert_eq!((saves.count, saves.changes_since(9), saves.has_failed), (1, 4, true));
+        assert_eq!((saves.count, saves.has_failed), (1, true));
     }
 }

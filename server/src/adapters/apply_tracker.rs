@@ -159,7 +159,8 @@ impl fmt::Display for Position {
 
 /// The product's [`Observer`]. It keeps the record up to date, and reports the record that a previous process has left.
 pub struct ApplyTracker {
-    dir: PathBuf,
+    /// `None` on a node without persistence, which has no log to replay.
+    dir: Option<PathBuf>,
     record: Cell<&'static Record>,
     /// The number of requests of the current entry that have begun.
     requests: Cell<u64>,
@@ -168,10 +169,10 @@ pub struct ApplyTracker {
 }
 
 impl ApplyTracker {
-    /// A tracker for the node in the data directory `dir`.
-    pub fn new(dir: &str) -> Self {
+    /// A tracker for the node in the data directory `dir`, or for a node without persistence.
+    pub fn new(dir: Option<&str>) -> Self {
         Self {
-            dir: dir.into(),
+            dir: dir.map(PathBuf::from),
             record: Cell::new(&IN_MEMORY),
             requests: Cell::new(0),
             died_at: Cell::new(None),
@@ -187,32 +188,34 @@ impl ApplyTracker {
     }
 
     fn remove_file(&self) {
-        let _ = fs::remove_file(self.dir.join(FILE_NAME)); // a file that stays makes `Record::create` fail, which is logged
+        let Some(dir) = &self.dir else { return };
+        let _ = fs::remove_file(dir.join(FILE_NAME)); // a file that stays makes `Record::create` fail, which is logged
     }
 }
 
 impl Observer for ApplyTracker {
     fn opened(&self, _incarnation: u64) {
+        let Some(dir) = &self.dir else { return };
         if let Some(position) =
-            fs::read(self.dir.join(FILE_NAME)).ok().and_then(|bytes| Position::decode(&bytes))
+            fs::read(dir.join(FILE_NAME)).ok().and_then(|bytes| Position::decode(&bytes))
         {
             tracing::warn!(
                 "the previous start ended while replaying {position}. If the node was just stopped or killed at that moment, nothing is \
                  wrong and nothing was lost: do nothing, the entry is replayed now. Act only if every start fails at this same entry. \
                  If the node runs out of memory, give it more first. As a last resort, {}",
-                position.how_to_skip(&self.dir)
+                position.how_to_skip(dir)
             );
             self.died_at.set(Some(position.index));
         }
         self.remove_file();
-        match Record::create(&self.dir) {
+        match Record::create(dir) {
             Ok(record) => self.record.set(IN_FILE.get_or_init(|| record)),
             Err(error) => {
                 self.remove_file();
                 tracing::warn!(
                     "cannot create {}: {error}. The node starts anyway, but if it dies while replaying the log, the next start can't name \
                      the entry.",
-                    self.dir.join(FILE_NAME).display()
+                    dir.join(FILE_NAME).display()
                 );
             }
         }

@@ -117,6 +117,14 @@ impl FileDisk {
         })
     }
 
+    /// Another handle of the open directory, for syncing it.
+    ///
+    /// # Errors
+    /// The process has too many open files.
+    pub fn handle(&self) -> io::Result<File> {
+        self.synced.try_clone()
+    }
+
     fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
@@ -180,7 +188,7 @@ fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-fn draw_id() -> u128 {
+pub(super) fn draw_id() -> u128 {
     u128::from(draw_entropy()) << 64 | u128::from(draw_entropy())
 }
 

@@ -12,6 +12,7 @@ mod entropy;
 mod handshakes;
 mod limits;
 mod net;
+mod null_disk;
 mod pid_file;
 mod process;
 #[cfg(target_os = "linux")]
@@ -30,6 +31,7 @@ pub use disk::{FileDisk, OpenedFile};
 pub use entropy::{draw_entropy, fill_entropy};
 pub use limits::{fit_open_files, learn_memory_limit};
 pub(crate) use net::TokioNet;
+pub use null_disk::{NullDisk, NullFile};
 pub use pid_file::PidFile;
 pub use process::SystemProcess;
 pub use spill::SpillingAllocator;

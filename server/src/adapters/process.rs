@@ -8,7 +8,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 
 use super::{allocator, disk, watchdog};
-use crate::process::{Process, Usage};
+use crate::process::{Process, StopCause, Usage};
 
 /// The process that this is.
 #[derive(Debug, Clone, Copy, Default)]
@@ -45,6 +45,7 @@ impl Process for SystemProcess {
     }
 
     fn request_stop(&self) {
+        watchdog::STOP_CAUSE.get_or_init(|| StopCause::ShutdownNosave);
         if let Err(error) = kill_process(getpid(), Signal::TERM) {
             tracing::error!(
                 "cannot shut down, because sending SIGTERM to this process failed: {error}"
@@ -54,6 +55,10 @@ impl Process for SystemProcess {
 
     fn is_stop_requested(&self) -> bool {
         watchdog::has_received_signal()
+    }
+
+    fn stop_cause(&self) -> Option<StopCause> {
+        watchdog::STOP_CAUSE.get().copied()
     }
 }
 

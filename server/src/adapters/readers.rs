@@ -53,7 +53,8 @@ impl Readers {
         let news = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
         let wanted =
             WatchFlags::OPEN | WatchFlags::ACCESS | WatchFlags::CLOSE_NOWRITE | WatchFlags::ONLYDIR;
-        inotify::add_watch(&news, directory, wanted)?;
+        // Files without a name are this process's temporary ones.
+        inotify::add_watch(&news, directory, wanted | WatchFlags::EXCL_UNLINK)?;
         let asked = SystemClock.monotonic();
         let before = Reading { began: asked, until: Some(asked + grace) };
         Ok(Self { news, grace, known: Mutex::new(Known { reading: vec![before], asked }) })

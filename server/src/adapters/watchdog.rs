@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::apply_tracker::Position;
+use crate::process::StopCause;
 
 /// The watchdog counts its own ticks rather than reading a clock, so that time in which the whole process was paused does not count.
 const TICK: Duration = Duration::from_secs(1);
@@ -22,6 +24,8 @@ const EXIT_TICKS_IF_SLOW: u64 = 2;
 const EXIT_TICKS: u64 = 8;
 
 static HAS_RECEIVED_SIGNAL: AtomicBool = AtomicBool::new(false);
+/// The first request to stop the process.
+pub(super) static STOP_CAUSE: OnceLock<StopCause> = OnceLock::new();
 
 /// Whether the watchdog has received SIGTERM or SIGINT.
 pub(super) fn has_received_signal() -> bool {
@@ -37,11 +41,12 @@ impl StopSignals {
 
     async fn receive(&mut self) {
         let [terminate, interrupt] = &mut self.0;
-        tokio::select! {
-            biased; // both signals mean the same
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
+        let cause = tokio::select! {
+            biased; // both signals stop the node
+            _ = terminate.recv() => StopCause::Terminate,
+            _ = interrupt.recv() => StopCause::Interrupt,
+        };
+        STOP_CAUSE.get_or_init(|| cause);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 use steadfast_core::error::ReplyError;
+use steadfast_core::number::parse_int;
 use steadfast_core::reply::Reply;
 use steadfast_core::{glob, settings};
 
@@ -9,9 +10,12 @@ use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
 use crate::awaiting::Awaited;
-use crate::refusal;
+use crate::config::Config;
 use crate::session::Session;
-use crate::settings::asked;
+use crate::settings::{asked, check_protected};
+
+/// The highest argument of FENCEFLOOR. It leaves room for all later tokens.
+const TOKEN_FLOOR_MAX: i64 = 1 << 62;
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
     group: Group::Server,
@@ -36,7 +40,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: Flags::ADMIN,
             handler: Plain(bgsave),
             docs: Docs {
-                summary: "Asynchronously saves this node's state as a snapshot.",
+                summary: "Asynchronously writes this node's data to the RDB file.",
                 syntax: "[SCHEDULE]",
                 since: "1.0.0",
                 complexity: "O(1)",
@@ -96,6 +100,19 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             },
         },
         CommandSpec {
+            name: "FENCEFLOOR",
+            arity: Arity::Exactly(2),
+            keys: Keys::None,
+            flags: Flags::ADMIN.and(Flags::NO_MULTI),
+            handler: LocalHandler::Logged(fence_floor),
+            docs: Docs {
+                summary: "Makes all later fencing tokens higher than this one.",
+                syntax: "token",
+                since: "0.1.0",
+                complexity: "O(1)",
+            },
+        },
+        CommandSpec {
             name: "INFO",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
@@ -115,7 +132,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: Flags::ADMIN.and(Flags::FAST).and(Flags::STALE),
             handler: Plain(lastsave),
             docs: Docs {
-                summary: "Returns the Unix timestamp of this node's last snapshot.",
+                summary: "Returns the Unix timestamp of the last successful save of the RDB file.",
                 syntax: "",
                 since: "1.0.0",
                 complexity: "O(1)",
@@ -126,9 +143,9 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             arity: Arity::Exactly(1),
             keys: Keys::None,
             flags: Flags::ADMIN.and(Flags::NO_MULTI),
-            handler: LocalHandler::Await(|_| Ok(Awaited::Snapshot)),
+            handler: LocalHandler::Await(|_| Ok(Awaited::Save)),
             docs: Docs {
-                summary: "Saves this node's state as a snapshot, and answers when it is on the disk.",
+                summary: "Writes this node's data to the RDB file, and answers when it is on the disk.",
                 syntax: "",
                 since: "1.0.0",
                 complexity: "O(N) where N is the total number of keys",
@@ -160,17 +177,13 @@ fn bgrewriteaof(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Local
 
 /// <https://redis.io/docs/latest/commands/bgsave/>. Nothing that was acknowledged depends on it: the log holds that.
 fn bgsave(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let scheduled = match argv.get(1..).unwrap_or_default() {
-        [] => false,
-        [word] if word.eq_ignore_ascii_case(b"SCHEDULE") => true,
+    match argv.get(1..).unwrap_or_default() {
+        [] => {}
+        // Redis needs SCHEDULE while it rewrites its append-only file. A save always waits for a snapshot in progress.
+        [word] if word.eq_ignore_ascii_case(b"SCHEDULE") => {}
         _ => return Err(ReplyError::SYNTAX).into(),
-    };
-    if node.is_saving() && !scheduled {
-        return Err(refusal::SAVING_ALREADY).into();
     }
-    node.save();
-    let text = if scheduled { "Background saving scheduled" } else { "Background saving started" };
-    LocalOutcome::Reply(Reply::Status(text.as_bytes().into()))
+    node.save_rdb().map(|()| Reply::status("Background saving started")).into()
 }
 
 fn config_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
@@ -200,8 +213,11 @@ fn config_rewrite(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Loc
 }
 
 /// All settings of one call are changed, or none. Those that all nodes share have been by now, through the log.
-fn config_set(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let asked = asked(node.config(), argv);
+fn config_set(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+    let is_local = session.ends.client.is_local();
+    let mut names = argv.iter().skip(2).step_by(2);
+    let allowed = names.try_for_each(|name| check_protected(node.config(), name, is_local));
+    let asked = allowed.and_then(|()| asked(node.config(), argv));
     let set = asked.and_then(|(changed, _)| {
         node.configure(changed).map_err(|why| {
             tracing::warn!("CONFIG SET: {why}");
@@ -214,16 +230,25 @@ fn config_set(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loca
     set.map(|()| Reply::Ok).into()
 }
 
+/// An import sends this with the highest token in its file, so that tokens keep rising whatever the clocks say.
+fn fence_floor(_: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {
+    let token = argv.get(1).and_then(|token| parse_int(token));
+    let token = token
+        .filter(|token| (0..=TOKEN_FLOOR_MAX).contains(token))
+        .ok_or(ReplyError::NOT_AN_INTEGER)?;
+    Ok(vec![b"FENCEFLOOR".to_vec(), token.to_string().into_bytes()])
+}
+
 fn info(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let text = crate::info::sections(node, Some(session), argv.get(1..).unwrap_or_default());
     LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
 }
 
 fn lastsave(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Int((node.last_save_ms() / 1000) as i64))
+    LocalOutcome::Reply(Reply::Int(node.rdb_saves().last_save_seconds() as i64))
 }
 
-/// There is nothing to save or not to save: every acknowledged write is in the log.
+/// SAVE and NOSAVE decide only about the RDB file: every acknowledged write is in the log.
 fn shutdown(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let words = argv.get(1..).unwrap_or_default();
     let has = |option: &str| words.iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()));
@@ -237,6 +262,6 @@ fn shutdown(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalO
     if !words.iter().all(known) || has("SAVE") && has("NOSAVE") {
         return Err(ReplyError::SYNTAX).into();
     }
-    node.shut_down();
+    node.shut_down((has("SAVE") || has("NOSAVE")).then(|| has("SAVE")));
     LocalOutcome::Close(None) // clients take the closed connection for success
 }

@@ -79,6 +79,9 @@ fn add(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcom
         if goal == Goal::Replacement(id) {
             return Err(refusal::REPLACES_ITSELF);
         }
+        if node.config().persistence.is_off() {
+            return Err(refusal::NO_CLUSTER_WITHOUT_DISK);
+        }
         if node.config().members.is_empty() {
             return Err(refusal::NO_PEER_ADDRESS);
         }

@@ -40,6 +40,7 @@ use crate::awaiting::Awaited;
 use crate::config::Config;
 use crate::figures::Figures;
 use crate::process::Process;
+use crate::rdb_save::RdbSaves;
 use crate::session::{Connections, Session};
 use crate::tracking::Tracking;
 
@@ -143,10 +144,15 @@ pub trait NodeFacts {
     fn save(&mut self);
     /// Whether a snapshot is under way, or is to be taken.
     fn is_saving(&self) -> bool;
-    /// Wall-clock milliseconds at which the last snapshot was durable, or the node's start.
-    fn last_save_ms(&self) -> u64;
-    /// SHUTDOWN.
-    fn shut_down(&mut self);
+    /// Begins to write the RDB file.
+    ///
+    /// # Errors
+    /// A save is in progress.
+    fn save_rdb(&mut self) -> Result<(), ReplyError>;
+    /// The save of the RDB file that is in progress, and earlier ones.
+    fn rdb_saves(&self) -> &RdbSaves;
+    /// SHUTDOWN. `saves` is true for the option SAVE and false for NOSAVE.
+    fn shut_down(&mut self, saves: Option<bool>);
     /// What this node does for its clients.
     fn activity(&self) -> &Activity;
     /// The same, to be begun anew.

@@ -4,7 +4,7 @@
 use steadfast_core::settings::Settings;
 
 use super::form::Form;
-use super::{Config, listeners, own, process, redis};
+use super::{Config, listeners, own, persistence, process, redis};
 use crate::secret::Secret;
 
 /// See the file's head.
@@ -52,7 +52,12 @@ pub struct Own {
 
 /// All of them.
 pub fn all() -> impl Iterator<Item = &'static Directive> {
-    own::TABLE.iter().chain(listeners::TABLE).chain(process::TABLE).chain(redis::TABLE)
+    own::TABLE
+        .iter()
+        .chain(listeners::TABLE)
+        .chain(persistence::TABLE)
+        .chain(process::TABLE)
+        .chain(redis::TABLE)
 }
 
 /// Whether the setting of this name, in any case, holds a secret.

@@ -6,6 +6,7 @@ mod file;
 mod form;
 mod listeners;
 mod own;
+mod persistence;
 mod process;
 mod redis;
 mod renaming;
@@ -38,6 +39,7 @@ use crate::secret::Secret;
 pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, all as directives};
 pub use listeners::{AuthClients, TlsSettings};
+pub use persistence::{Persistence, SaveRule};
 pub use process::{LogFormat, LogLevel, LogSettings};
 pub use start::Started;
 pub use users::UserLine;
@@ -70,6 +72,8 @@ pub struct Config {
     pub tls: TlsSettings,
     /// Data directory.
     pub dir: String,
+    /// RDB files, and whether anything is kept on disk.
+    pub persistence: Persistence,
     /// Whether a member of a cluster of several may start from a copy of its data directory.
     pub adopt_copy: bool,
     /// What becomes of what a Redis has left in the data directory.
@@ -184,6 +188,7 @@ impl Default for Config {
             bind_source_addr: None,
             tls: TlsSettings::default(),
             dir: "./data".to_owned(),
+            persistence: Persistence::default(),
             adopt_copy: false,
             import_redis: Import::Yes,
             node_id: 1,
@@ -545,6 +550,9 @@ impl Config {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         let directive = directive::named(&name).filter(|it| !matches!(it.effect, Effect::Lines(_)));
         let directive = directive.ok_or_else(|| settings::unknown(&name))?;
+        if name == "save" {
+            self.persistence.clear_save_rules();
+        }
         let changed = directive.change(self, &String::from_utf8_lossy(value));
         changed.map_err(|why| settings::refusal(&name, &why))
     }

@@ -390,8 +390,9 @@ pub(super) const TABLE: &[Directive] = &[
         "import-redis",
         Form::OneOf(&["yes", "supported", "newer", "no"]),
         "what a node does at its first start with what Redis has left in its directory: import it, and not start if anything would be missing \
-         (yes); import it but for what there is not here, such as functions (supported); or leave it alone (no). If a Redis has run there \
-         after this node, its data take the place of this node's (newer) or are left alone (no); a node that is told neither does not start",
+         (yes); import it but for what there is not here, such as values of modules (supported); or leave it alone (no). If a later start \
+         finds another dump.rdb or a newer append-only file, it replaces the node's data (newer) or is left alone (no); a node that \
+         is told neither does not start",
         Effect::Start(own(
             |c| name_of(IMPORTS, c.import_redis).to_owned(),
             |c, text| {

@@ -12,7 +12,8 @@ const TEXT: Form = Form::Word("text");
 const SECRET: Form = Form::Secret("text");
 
 const LOG: &str = "every write is in the log before it is answered, and the log is cut short behind each snapshot";
-const SNAPSHOTS: &str = "every write is in the log; `snapshot-log-bytes` says when a snapshot is taken, which has a checksum";
+const RDB_FILES: &str = "RDB files are always written with a checksum and without compression, and are synced as they grow";
+const FAILED_SAVE: &str = "writes go on after a failed save, because they do not depend on the RDB file; INFO and the log report it";
 const NO_PRIMARY: &str = "a node follows no Redis: to copy one, import its data (docs/migrating-from-redis.md); to have several nodes, name them with `cluster`";
 const RAFT: &str = "nodes replicate by Raft, and a write is answered when a quorum has it";
 const WRITES_EVERYWHERE: &str = "every node takes reads and writes";
@@ -72,9 +73,7 @@ const fn refused(
 
 /// See the file's head.
 pub(super) const TABLE: &[Directive] = &[
-    // ---- the log takes the place of the append-only file, and snapshots that of RDB files ------------------------------
-    fixed("appendonly", &[], YES_NO, "yes", LOG),
-    idle("save", &[], Form::Words("seconds changes"), "", SNAPSHOTS),
+    // ---- the log takes the place of the append-only file -----------------------------------------------------------------
     idle("aof-disable-auto-gc", &[], YES_NO, "no", LOG),
     idle("aof-load-truncated", &[], YES_NO, "yes", LOG),
     idle("aof-rewrite-incremental-fsync", &[], YES_NO, "yes", LOG),
@@ -85,12 +84,11 @@ pub(super) const TABLE: &[Directive] = &[
     idle("auto-aof-rewrite-min-size", &[], MEMORY, "67108864", LOG),
     idle("auto-aof-rewrite-percentage", &[], COUNT, "100", LOG),
     idle("no-appendfsync-on-rewrite", &[], YES_NO, "no", LOG),
-    idle("dbfilename", &[], TEXT, "dump.rdb", SNAPSHOTS),
-    idle("rdb-del-sync-files", &[], YES_NO, "no", SNAPSHOTS),
-    idle("rdb-save-incremental-fsync", &[], YES_NO, "yes", SNAPSHOTS),
-    idle("rdbchecksum", &[], YES_NO, "yes", SNAPSHOTS),
-    idle("rdbcompression", &[], YES_NO, "yes", SNAPSHOTS),
-    idle("stop-writes-on-bgsave-error", &[], YES_NO, "yes", SNAPSHOTS),
+    idle("rdb-del-sync-files", &[], YES_NO, "no", RAFT),
+    idle("rdb-save-incremental-fsync", &[], YES_NO, "yes", RDB_FILES),
+    idle("rdbchecksum", &[], YES_NO, "yes", RDB_FILES),
+    idle("rdbcompression", &[], YES_NO, "yes", RDB_FILES),
+    idle("stop-writes-on-bgsave-error", &[], YES_NO, "yes", FAILED_SAVE),
     // ---- replication is the cluster's own business ---------------------------------------------------------------------
     refused("replicaof", &["slaveof"], Form::Words("host port"), "", NO_PRIMARY),
     idle("masterauth", &[], SECRET, "", RAFT),
@@ -211,20 +209,18 @@ pub(super) const TABLE: &[Directive] = &[
     idle("oom-score-adj-values", &[], Form::Words("main replica child"), "0 200 800", PROCESS),
     idle("proc-title-template", &[], TEXT, "{title} {listen-addr} {server-mode}", PROCESS),
     idle("set-proc-title", &[], YES_NO, "yes", PROCESS),
-    idle("shutdown-on-sigint", &[], Form::Words("options"), "default", PROCESS),
-    idle("shutdown-on-sigterm", &[], Form::Words("options"), "default", PROCESS),
     idle("shutdown-timeout", &[], COUNT, "10", PROCESS),
     refused("daemonize", &[], YES_NO, "no", FOREGROUND),
     idle("supervised", &[], Form::OneOf(&["no", "systemd", "upstart", "auto"]), "no", FOREGROUND),
     refused("loadmodule", &[], Form::Words("path arguments"), "", MODULES),
     refused("enable-debug-command", &[], Form::OneOf(&["no", "yes", "local"]), "no", NOT_OFFERED),
     refused("enable-module-command", &[], Form::OneOf(&["no", "yes", "local"]), "no", NOT_OFFERED),
-    refused(
+    idle(
         "enable-protected-configs",
         &[],
         Form::OneOf(&["no", "yes", "local"]),
         "no",
-        NOT_OFFERED,
+        "it only allows CONFIG SET dbfilename; `dir` never changes while a node runs",
     ),
     // ---- what is done in another way, or has nothing to be about -------------------------------------------------------
     idle("hide-user-data-from-log", &[], YES_NO, "no", FAULTS),

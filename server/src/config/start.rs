@@ -61,6 +61,7 @@ impl Config {
         if config.members.is_empty() && config.node_id != 1 {
             return Err("--node-id needs --cluster: a node on its own is node 1".to_owned());
         }
+        config.persistence.decide(!config.members.is_empty());
         config.read_users()?;
         config.validate()?;
         Ok(Started { config, notes })
@@ -145,18 +146,14 @@ mod tests {
         }
     }
 
-    /// The document's command starts a node, which says what it does not go by.
+    /// The document's command starts a durable node with its `save` rules.
     #[test]
     fn what_is_said_for_redis_is_taken() {
         let line = "--appendonly yes --maxmemory 256mb --maxmemory-policy allkeys-lru --save 900 1 --save 300 10";
         let Started { config, notes } = start(line).expect("it starts");
         let save = config.matching(&steadfast_core::settings::Settings::default(), &[b"save"]);
         assert_eq!(save, [("save", "900 1 300 10".to_owned())]);
-        assert!(
-            notes.iter().any(|note| note.starts_with("save 900 1 has no effect: ")),
-            "{notes:?}"
-        );
-        assert!(!notes.iter().any(|note| note.contains("appendonly")), "it is so: {notes:?}");
+        assert!(notes.is_empty() && !config.persistence.is_off(), "{notes:?}");
     }
 
     /// What is wrong is named with its place.

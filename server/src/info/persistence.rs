@@ -1,4 +1,4 @@
-//! The section on what lies on the disk: the log takes the place of the append-only file, and snapshots that of RDB files.
+//! The section on what lies on the disk: the log takes the place of the append-only file, and snapshots that of its rewrites.
 
 use std::time::Duration;
 
@@ -14,7 +14,9 @@ fn seconds(time: Option<Duration>) -> Value {
 pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     let (status, saves) = (node.status(), &node.activity().saves);
     let is_loading = !node.is_serving() || status.state_health() != StateHealth::Healthy;
-    let current = saves.began.map(|began| node.now().saturating_sub(began));
+    let (rdb, is_durable) = (node.rdb_saves(), !node.config().persistence.is_off());
+    let since =
+        |began: Option<Duration>| seconds(began.map(|began| node.now().saturating_sub(began)));
     let outcome = if saves.has_failed { "err" } else { "ok" };
     out.put("loading", is_loading);
     out.put("async_loading", 0);
@@ -31,21 +33,22 @@ pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("current_fork_perc", Value::Float(0.0, 2));
     out.put("current_save_keys_processed", 0);
     out.put("current_save_keys_total", 0);
-    out.put("rdb_changes_since_last_save", saves.changes_since(node.machine().revision()));
-    out.put("rdb_bgsave_in_progress", node.is_saving());
-    out.put("rdb_last_save_time", node.last_save_ms() / 1000);
-    out.put("rdb_last_bgsave_status", outcome);
-    out.put("rdb_last_bgsave_time_sec", seconds(saves.last_took));
-    out.put("rdb_current_bgsave_time_sec", seconds(current));
-    out.put("rdb_saves", saves.count);
+    out.put("rdb_changes_since_last_save", rdb.unsaved_changes(node.machine()));
+    out.put("rdb_bgsave_in_progress", rdb.began().is_some());
+    out.put("rdb_last_save_time", rdb.last_save_seconds());
+    out.put("rdb_last_bgsave_status", if rdb.last_error().is_some() { "err" } else { "ok" });
+    out.put("rdb_last_bgsave_time_sec", seconds(rdb.last_duration()));
+    out.put("rdb_current_bgsave_time_sec", since(rdb.began()));
+    out.put("rdb_saves", rdb.count());
     out.put("rdb_last_cow_size", last_peak);
-    out.put("rdb_last_load_keys_expired", 0);
-    out.put("rdb_last_load_keys_loaded", 0);
-    out.put("aof_enabled", 1);
-    out.put("aof_rewrite_in_progress", 0);
+    let (loaded, expired) = rdb.loaded_keys();
+    out.put("rdb_last_load_keys_expired", expired);
+    out.put("rdb_last_load_keys_loaded", loaded);
+    out.put("aof_enabled", is_durable);
+    out.put("aof_rewrite_in_progress", is_durable && node.is_saving());
     out.put("aof_rewrite_scheduled", 0);
     out.put("aof_last_rewrite_time_sec", seconds(saves.last_took));
-    out.put("aof_current_rewrite_time_sec", -1);
+    out.put("aof_current_rewrite_time_sec", since(saves.began.filter(|_| is_durable)));
     out.put("aof_last_bgrewrite_status", outcome);
     out.put("aof_rewrites", saves.count);
     out.put("aof_rewrites_consecutive_failures", 0);

@@ -1,7 +1,7 @@
 //! Writes what was read into a node: values by RESTORE, commands as they are. What there is not here is left out and counted, before it is
 //! sent: inside a transaction it would take the others along.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use steadfast_core::access::DATABASES;
 use steadfast_core::number::parse_int;
@@ -15,11 +15,13 @@ use super::shared::Shared;
 use super::tally::Tally;
 use super::target::{Target, shortened};
 use crate::commands::find;
-use crate::redis_files::{Entry, Item, Kind, Usage};
+use crate::redis_files::{Entry, Item, Kind, Usage, convert_payload};
 
 const ASK_AGAIN: Duration = Duration::from_millis(20);
 /// What a node says that has no password.
 const NO_PASSWORD: &str = "without any password configured";
+/// What WAITAOF says on a node without persistence.
+const NO_PERSISTENCE: &str = "appendonly is disabled";
 /// Keys that are asked for at once when deadlines are put back.
 const KEYS_AT_ONCE: &[u8] = b"1000";
 const UNTOLD: &str = "the node that is written to does not tell its keys";
@@ -187,8 +189,11 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         match step {
             Step::Item(Item::Key(entry)) => self.restore(entry).await,
             Step::Item(Item::Foreign { db, key, kind }) => {
-                let Kind::Module(name) = kind else { return Ok(()) }; // others are taken
-                let what = format!("values of the module type {name}");
+                let what = match kind {
+                    Kind::Known => return Ok(()),
+                    Kind::Module(name) => format!("values of the module type {name}"),
+                    Kind::Array => "values of the type array".to_owned(),
+                };
                 self.tally.leave_out(what, &format!("{} in database {db}", shortened(&key)));
                 Ok(())
             }
@@ -197,9 +202,12 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                 let words: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &text];
                 self.target.send(&words, &mut self.tally).await
             }
-            Step::Item(Item::ModuleData(name)) => {
-                self.tally.leave_out("modules' own data".to_owned(), &name);
+            Step::Item(Item::Skipped(what)) => {
+                self.tally.skipped.insert(what);
                 Ok(())
+            }
+            Step::Item(Item::FencingToken(token)) => {
+                self.target.send(&[b"FENCEFLOOR", &token], &mut self.tally).await
             }
             Step::Item(Item::Setting(text)) => {
                 let Some(shared) = &mut self.shared else {
@@ -275,6 +283,9 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             words.extend([name, number.as_bytes()]);
         }
         self.tally.keys += 1;
+        let has_passed =
+            |at| SystemTime::UNIX_EPOCH.elapsed().is_ok_and(|now| now >= Duration::from_millis(at));
+        self.tally.expired_keys += u64::from(expires_at.is_some_and(has_passed));
         self.target.send(&words, &mut self.tally).await
     }
 
@@ -291,6 +302,10 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             }
             b"MULTI" => self.in_multi = true,
             b"EXEC" => self.in_multi = false,
+            b"RESTORE" | b"RESTORE-ASKING" => convert_argument(words.get_mut(3)),
+            b"FUNCTION" if words.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"RESTORE")) => {
+                convert_argument(words.get_mut(2));
+            }
             _ => {}
         }
         let shown = String::from_utf8_lossy(&name).into_owned();
@@ -336,7 +351,10 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             self.send_words(&words).await?;
         }
         self.target.finish(&mut self.tally).await?;
-        self.ask_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await?;
+        match self.ask_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
+            Err(why) if why.contains(NO_PERSISTENCE) => self.tally.is_in_memory_only = true,
+            synced => synced?,
+        }
         if let Some(words) = last {
             self.send_words(&words).await?; // who writes may have no right to ask for more behind it
             self.target.finish(&mut self.tally).await?;
@@ -428,6 +446,15 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             }
         }
         Ok(left)
+    }
+}
+
+/// Converts a payload of Redis 8 or Valkey 9 in a replicated command.
+fn convert_argument(payload: Option<&mut Vec<u8>>) {
+    if let Some(payload) = payload
+        && let Some(converted) = convert_payload(payload)
+    {
+        *payload = converted;
     }
 }
 

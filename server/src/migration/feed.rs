@@ -110,18 +110,25 @@ pub(super) fn read_files(files: &Files, feed: &mut Feed) -> Result<(), Stop> {
         let failed = |error: ReadError| Stop::Failed(format!("{}: {error}", path.display()));
         let file = File::open(path).map_err(|error| failed(ReadError::Io(error)))?;
         let mut input = Input::new(file, 0);
-        if !files.has_commands || input.peek().map_err(failed)? == Some(b'R') {
+        if !files.has_commands || matches!(input.peek().map_err(failed)?, Some(b'R' | b'V')) {
             let mut rdb = RdbReader::new(&mut input).map_err(failed)?;
             while let Some(item) = rdb.next_item().map_err(failed)? {
                 feed.push(Step::Item(item))?;
                 feed.read.store(before + rdb.at(), Ordering::Relaxed);
             }
         }
-        if !files.has_commands && input.peek().map_err(failed)?.is_some() {
+        if !files.has_commands
+            && let Some(next) = input.peek().map_err(failed)?
+        {
+            let (path, at) = (path.display(), input.at());
+            if next != b'*' {
+                let note = format!(
+                    "{path} has bytes after its end, from byte {at} on. Like Redis, this import ignores them"
+                );
+                return feed.push(Step::Note(note));
+            }
             return Err(Stop::Failed(format!(
-                "{}: something stands behind its end, at byte {}. If this is an append-only file, import it, under a name that does not end in .rdb",
-                path.display(),
-                input.at()
+                "{path}: commands follow its end, at byte {at}. If this is an append-only file, import it under a name that does not end in .rdb"
             )));
         }
         read_commands(&mut input, path, is_last, before, feed)?;

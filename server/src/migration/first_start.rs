@@ -1,4 +1,4 @@
-//! The first start in a directory that a Redis has left: its data come in before anybody is served, and its files stay as they are.
+//! The first start in a directory that a Redis has left: its data come in before anybody is served. The import changes none of its files.
 //!
 //! A thread reads them and speaks to the node as a client does, over a pipe instead of a network; all others are told LOADING meanwhile.
 //! A file stands in the directory from before the node writes anything there until all is on the disk. A node that finds it at its start
@@ -22,12 +22,13 @@ use tokio::task::spawn_local;
 use super::copier::{Before, Copier};
 use super::newer;
 use super::shared::Shared;
-use super::tool::copy;
+use super::tally::Tally;
+use super::tool::{copy, read_through};
 use crate::config::Config;
 use crate::connection::serve_client;
 use crate::logs::date;
-use crate::redis_files::{Files, Names};
-use crate::secret::Secret;
+use crate::rdb_save::RdbDirectory;
+use crate::redis_files::{FileStatus, Files, KnownFiles, Names, is_reserved_name};
 use crate::shell::SharedShell;
 
 /// Stands in the data directory while it is being filled.
@@ -44,22 +45,91 @@ const OWN: [&str; 5] = ["meta", "origin", "end-of-log", "log-", "snapshot-"];
 pub struct Predecessor {
     stream: DuplexStream,
     /// Resolves once everything has come, or with what went wrong.
-    done: oneshot::Receiver<Result<(), String>>,
+    done: oneshot::Receiver<Result<Tally, String>>,
 }
 
 /// Looks for what a Redis has left, and begins to bring it in. To be called once the directory is held, and before the node writes to it.
 ///
 /// # Errors
 /// A sentence: its files are there, and can't be used; or they are gone, and the node holds only a part of what was in them.
-pub fn predecessor(config: &Config, disk: &impl Disk) -> Result<Option<Predecessor>, String> {
-    let folder = Path::new(&config.dir);
-    let is_interrupted = is_interrupted(folder, disk)?;
-    let names = names(config);
-    let is_own = own_files(folder).next().is_some();
-    if !is_interrupted && is_own && !newer::takes_over(config, &names)? {
+pub fn predecessor(
+    config: &Config,
+    disk: &impl Disk,
+    directory: &RdbDirectory,
+) -> Result<Option<Predecessor>, String> {
+    let Some(files) = directory.with_known_files(|known| files_to_import(config, disk, known))?
+    else {
         return Ok(None);
+    };
+    tracing::warn!(
+        "importing {} before anybody is served. The import changes no file, and a later start does not repeat it",
+        shown(&files)
+    );
+    if let Some((other, at)) = &files.passed_over {
+        tracing::warn!(
+            "{} is there as well and not read, for it is older: of {}. What is read was written until {}",
+            other.display(),
+            date(*at),
+            date(files.written_at())
+        );
     }
-    let found = match Files::within(folder, &names) {
+    let folder = PathBuf::from(&config.dir);
+    let mark = mark(&folder, disk)
+        .map_err(|error| format!("cannot write to {}: {error}. Nothing was changed", config.dir))?;
+    let (directory, names) = (directory.clone(), config.file_names());
+    let finish = move || {
+        let recorded = directory.with_known_files(|known| record_import(known, &names, &mark));
+        recorded.map_err(|error| format!("cannot write to {}: {error}", folder.display()))
+    };
+    begin(config, files, finish).map(Some)
+}
+
+/// Begins to load the RDB file, if there is one, into a node without persistence. Writes nothing.
+///
+/// # Errors
+/// A thread can't be started.
+pub fn predecessor_in_memory(
+    config: &Config,
+    directory: &RdbDirectory,
+) -> Result<Option<Predecessor>, String> {
+    let Some(files) = directory.with_known_files(|known| newer::loaded_into_memory(config, known))
+    else {
+        return Ok(None);
+    };
+    tracing::warn!(
+        "loading {} as Redis does. To start empty, remove the file or use --import-redis no",
+        shown(&files)
+    );
+    begin(config, files, || Ok(())).map(Some)
+}
+
+/// The files that this start imports, if any.
+fn files_to_import(
+    config: &Config,
+    disk: &impl Disk,
+    known: &mut KnownFiles,
+) -> Result<Option<Files>, String> {
+    let (folder, names) = (Path::new(&config.dir), config.file_names());
+    let is_interrupted = is_interrupted(config, disk, known)?;
+    let has_rdb = folder.join(&names.rdb).is_file();
+    if !is_interrupted
+        && (own_files(folder).next().is_some() || has_rdb && is_one_of_several(config))
+    {
+        let (origin, _) = origin(disk).map_err(|error| error.to_string())?;
+        // A new member has no files of its own that could have been archived.
+        let origin = if own_files(folder).next().is_some() { origin } else { Origin::Original };
+        let Some(files) = newer::replacement(config, origin, known)? else { return Ok(None) };
+        contradiction(config, &files)?;
+        // The node's data are deleted first, so the files must be known to be complete.
+        runtime()?.block_on(read_through(&files))?;
+        return Ok(Some(files));
+    }
+    let found = if is_interrupted {
+        newer::not_imported(&names, known)
+    } else {
+        Files::within(folder, &names)
+    };
+    let found = match found {
         Err(_) if config.import_redis == Import::No && !is_interrupted => None,
         found => found?,
     };
@@ -71,29 +141,26 @@ pub fn predecessor(config: &Config, disk: &impl Disk) -> Result<Option<Predecess
                 config.dir
             ));
         }
+        newer::record_skipped(config, known);
         return Ok(None);
     };
     contradiction(config, &files)?;
-    tracing::warn!(
-        "Redis has left {}: importing it before anybody is served. Those files stay as they are; this node does not write to them, nor read \
-         them again",
-        shown(&files)
-    );
-    if let Some((other, at)) = &files.passed_over {
-        tracing::warn!(
-            "{} is there as well and not read, for it is older: of {}. What is read was written until {}",
-            other.display(),
-            date(*at),
-            date(files.written_at())
-        );
-    }
     if is_interrupted {
         tracing::warn!("an earlier import was stopped in the middle: it begins again");
     }
-    let marked = mark(folder, disk);
-    let mark = marked
-        .map_err(|error| format!("cannot write to {}: {error}. Nothing was changed", config.dir))?;
-    begin(config, files, names, mark).map(Some)
+    Ok(Some(files))
+}
+
+/// Ends a complete import. A start after a crash in here either repeats the import with the same files, or knows them.
+fn record_import(known: &mut KnownFiles, names: &Names, mark: &File) -> io::Result<()> {
+    known.record_present(names, |status| match status {
+        Some(status @ (FileStatus::Saved | FileStatus::Imported)) => status,
+        _ => FileStatus::Pending,
+    })?;
+    unmark(known.dir(), mark)?;
+    known.record_present(names, |status| {
+        status.filter(|it| *it == FileStatus::Saved).unwrap_or(FileStatus::Imported)
+    })
 }
 
 /// What the file says that stands in the directory meanwhile, as two numbers in hexadecimal digits.
@@ -148,7 +215,12 @@ fn meaning(
 }
 
 /// Whether this directory was being filled when its node ended.
-fn is_interrupted(folder: &Path, disk: &impl Disk) -> Result<bool, String> {
+fn is_interrupted(
+    config: &Config,
+    disk: &impl Disk,
+    known: &mut KnownFiles,
+) -> Result<bool, String> {
+    let folder = Path::new(&config.dir);
     let unreadable = |error: io::Error| {
         format!("cannot read {UNDER_WAY} in {}: {error}. Nothing was changed", folder.display())
     };
@@ -167,6 +239,7 @@ fn is_interrupted(folder: &Path, disk: &impl Disk) -> Result<bool, String> {
                  nothing is imported",
                 folder.display()
             );
+            newer::record_skipped(config, known);
             fs::remove_file(folder.join(UNDER_WAY)).map_err(unreadable)?;
             File::open(folder).and_then(|folder| folder.sync_all()).map_err(unreadable)?;
             Ok(false)
@@ -182,14 +255,13 @@ fn is_interrupted(folder: &Path, disk: &impl Disk) -> Result<bool, String> {
 /// What a node of ours has written here.
 pub(super) fn own_files(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
-    let is_own = |name: &str| OWN.iter().any(|own| name.starts_with(own));
+    let is_own = |name: &str| OWN.iter().any(|own| name.starts_with(own)) && is_reserved_name(name);
     files.filter(move |file| is_own(&file.file_name().to_string_lossy())).map(|file| file.path())
 }
 
 /// A Redis with `appendonly no` reads no append-only file. Where that one is the newest all the same, somebody has to say which is right.
 fn contradiction(config: &Config, files: &Files) -> Result<(), String> {
-    let said = config.idle.get("appendonly").map(Secret::reveal);
-    if !files.has_commands || said != Some("no") {
+    if !files.has_commands || config.persistence.append_only() {
         return Ok(());
     }
     let other = files.passed_over.as_ref().map_or_else(
@@ -205,27 +277,19 @@ fn contradiction(config: &Config, files: &Files) -> Result<(), String> {
     ))
 }
 
-/// What Redis's files are called here, if its settings were kept.
-fn names(config: &Config) -> Names {
-    let named = |name: &str, default: String| {
-        config.idle.get(name).map_or(default, |kept| kept.reveal().to_owned())
-    };
-    let Names { rdb, folder, aof } = Names::default();
-    Names {
-        rdb: named("dbfilename", rdb),
-        folder: named("appenddirname", folder),
-        aof: named("appendfilename", aof),
-    }
-}
-
 fn shown(files: &Files) -> String {
     let paths: Vec<String> = files.paths.iter().map(|path| path.display().to_string()).collect();
     paths.join(", ")
 }
 
+/// Whether this node is, or is to become, one of several members.
+pub(super) fn is_one_of_several(config: &Config) -> bool {
+    config.join || config.members.len() > 1
+}
+
 /// Whether this node brings in files by itself; says why not.
 fn is_wanted(config: &Config, files: &Files) -> bool {
-    let is_one_of_several = config.join || config.members.len() > 1;
+    let is_one_of_several = is_one_of_several(config);
     if config.import_redis == Import::No {
         tracing::warn!("Redis has left {}: not imported (--import-redis no)", shown(files));
     } else if is_one_of_several {
@@ -246,7 +310,7 @@ pub enum Import {
     Yes,
     /// It imports them, but for what there is not here.
     Supported,
-    /// It imports them, also in the place of its own data, if a Redis has run in its directory after it.
+    /// It imports them, also in the place of its own data, if a later start finds an unknown RDB file or a newer append-only file.
     Newer,
     /// It leaves them alone.
     No,
@@ -278,28 +342,41 @@ fn unmark(folder: &Path, mark: &File) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-fn begin(config: &Config, files: Files, names: Names, mark: File) -> Result<Predecessor, String> {
+fn runtime() -> Result<tokio::runtime::Runtime, String> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| error.to_string())
+}
+
+/// Starts the thread that imports `files`, and calls `finish` there when all has been imported.
+fn begin(
+    config: &Config,
+    files: Files,
+    finish: impl FnOnce() -> Result<(), String> + Send + 'static,
+) -> Result<Predecessor, String> {
     let (stream, own) = duplex(PIPE_BYTES);
     let (tell, done) = oneshot::channel();
-    let (folder, import) = (config.dir.clone(), config.import_redis);
+    // A node without persistence loads the file at every start, and its users and settings are those of its command line.
+    let (import, takes_shared) = (config.import_redis, !config.persistence.is_off());
     let work = move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let ended = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
-            runtime.block_on(bring_in(own, files, import))?;
-            let folder = Path::new(&folder);
-            let ended = newer::remember(folder, &names).and_then(|()| unmark(folder, &mark));
-            ended.map_err(|error| format!("cannot write to {}: {error}", folder.display()))
-        });
-        let _ = tell.send(ended); // the node may have been stopped
+        let imported = runtime()
+            .and_then(|runtime| runtime.block_on(bring_in(own, files, import, takes_shared)));
+        let _ = tell.send(imported.and_then(|tally| finish().map(|()| tally))); // the node may have been stopped
     };
     let started = std::thread::Builder::new().name("steadfast-import".to_owned()).spawn(work);
     started.map_err(|error| format!("cannot start a thread: {error}. Nothing was changed"))?;
     Ok(Predecessor { stream, done })
 }
 
-async fn bring_in(stream: DuplexStream, files: Files, import: Import) -> Result<(), String> {
+async fn bring_in(
+    stream: DuplexStream,
+    files: Files,
+    import: Import,
+    takes_shared: bool,
+) -> Result<Tally, String> {
     let mut copier = Copier::new(stream, files.has_commands);
-    copier.shared = Some(Shared::new("")); // a dump.rdb of ours holds all that a node had
+    copier.shared = takes_shared.then(|| Shared::new("")); // a backup of ours holds all that a node had
     copier.wait_for_service().await?;
     let tell = |text| tracing::info!("import: {text}");
     copier.begin(Before::Emptied).await?;
@@ -310,15 +387,16 @@ async fn bring_in(stream: DuplexStream, files: Files, import: Import) -> Result<
              were. Mend what is wrong and start this node again: it begins anew"
         )
     })?;
-    let tally = &copier.tally;
+    let tally = copier.tally;
+    tally.skipped.iter().for_each(|what| tracing::warn!("the import has skipped {what}"));
     if tally.is_whole() {
         tracing::info!("imported {tally} of the Redis that was here before");
-        return Ok(());
+        return Ok(tally);
     }
     let missing = tally.missing();
     if import == Import::Supported {
         tracing::warn!("imported {tally}, but not this, which there is not here: {missing}");
-        return Ok(());
+        return Ok(tally);
     }
     Err(format!(
         "this node does not start, because something would be missing that Redis has left in its directory, and there is no such thing here: \
@@ -340,7 +418,11 @@ pub(crate) fn serve_first<C: Clock>(
         let ended = done.await.unwrap_or_else(|_| gone());
         let mut shell = shell.borrow_mut();
         match ended {
-            Ok(()) => shell.importer = None,
+            Ok(Tally { keys, expired_keys, .. }) => {
+                let shell = &mut *shell;
+                shell.rdb_saves.note_import(&shell.machine, keys - expired_keys, expired_keys);
+                shell.importer = None;
+            }
             Err(_) if shell.closing => {} // it was stopped, and begins again at the next start
             Err(why) => shell.stop(Err(why)),
         }

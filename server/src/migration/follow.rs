@@ -63,7 +63,7 @@ pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, Stri
     };
     let tally = &copier.tally;
     finished.map_err(|why| tally.unfinished(&why))?;
-    let done = format!("copied {tally}; all of it is on the node's disk");
+    let done = format!("copied {tally}; {}", tally.where_stored());
     if following.lost {
         return Err(format!(
             "{done}. The Redis that was copied did not answer any more when the import ended: if it was stopped while clients were writing, \

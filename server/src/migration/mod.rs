@@ -17,6 +17,7 @@ mod tool;
 
 pub use arguments::{ExportArgs, ImportArgs, RestoreArgs};
 pub use export::run as export;
-pub use first_start::{Import, Predecessor, predecessor};
+pub use first_start::{Import, Predecessor, predecessor, predecessor_in_memory};
 pub(crate) use first_start::{UNDER_WAY, serve_first};
+pub use newer::warn_of_dump_in_working_directory;
 pub use tool::{import, restore};

@@ -1,114 +1,172 @@
-//! Whether a Redis has run in the directory since this node did: the old image was started again on its volume, say, and clients wrote
-//! there. Then there are two histories, and only a person knows which one counts; the node does not start until it is told.
-//!
-//! The signs are files of Redis's that are newer than everything that this node has written, and that it does not know. Those that it knows
-//! stand in a file, by length and content: a copy of the directory that keeps no times is no reason to stop, nor is a dump.rdb that
-//! somebody has put here while the node ran, or had a node write.
+//! What a node that already has data does about Redis's files in its directory. A `dump.rdb` that it does not know may be a backup that
+//! somebody has put back, and a changed append-only file shows that a Redis has run there since. Then there are two histories, and only the
+//! operator knows which one counts, so the node does not start until it is told.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use steadfast_core::rdb::crc64;
+use steadfast_replication::storage::Origin;
 
-use super::first_start::{Import, own_files};
+use super::first_start::{Import, is_one_of_several, own_files};
 use crate::config::Config;
 use crate::logs::date;
-use crate::redis_files::{Input, Names, head, written_at};
+use crate::redis_files::{FileStatus, Files, KnownFiles, Names, is_from_save, written_at};
 
-/// Where the files stand that are known: a line each.
-const KNOWN: &str = "redis-files";
-/// Bytes that are looked at on either side of a file. Redis writes the time at the beginning, and a checksum at the end.
-const SIDE_BYTES: usize = 4096;
-
-/// What Redis has, or had, in a folder.
-fn files(folder: &Path, names: &Names) -> Vec<PathBuf> {
-    let inner = fs::read_dir(folder.join(&names.folder)).into_iter().flatten().flatten();
-    let mut files: Vec<PathBuf> = inner.map(|entry| entry.path()).collect();
-    files.sort();
-    files.extend([&names.rdb, &names.aof].map(|name| folder.join(name)));
-    files.retain(|path| path.is_file());
-    files
-}
-
-/// A line that a file has as long as nobody writes to it.
-fn line_of(folder: &Path, path: &Path) -> io::Result<String> {
-    let file = File::open(path)?;
-    let length = file.metadata()?.len();
-    let (mut sum, mut side) = (0, [0; SIDE_BYTES]);
-    for at in [0, length.saturating_sub(SIDE_BYTES as u64)] {
-        let read = file.read_at(&mut side, at)?;
-        sum = crc64(sum, side.get(..read).unwrap_or_default());
-    }
-    let name = path.strip_prefix(folder).unwrap_or(path);
-    Ok(format!("{length} {sum:016x} {}\n", name.display()))
-}
-
-fn lines(folder: &Path, files: &[PathBuf]) -> Vec<String> {
-    files.iter().map(|path| line_of(folder, path).unwrap_or_default()).collect()
-}
-
-/// Writes down that this node knows what Redis has left; durable when this returns.
-pub(super) fn remember(folder: &Path, names: &Names) -> io::Result<()> {
-    let new = folder.join(format!("{KNOWN}.new"));
-    let mut file = File::create(&new)?;
-    file.write_all(lines(folder, &files(folder, names)).concat().as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&new, folder.join(KNOWN))?;
-    File::open(folder)?.sync_all()
-}
-
-/// Whether a Redis has written this: it says how much memory it took, which this program does not.
-fn is_of_redis(path: &Path) -> bool {
-    let Ok(file) = File::open(path) else { return false };
-    let mut input = Input::new(file, 0);
-    !matches!(input.peek(), Ok(Some(b'R'))) || head(&mut input).contains_key(&b"used-mem"[..])
-}
-
-/// Whether Redis's files are to take the place of what this node holds.
+/// The files that are to replace this node's data, if the operator has asked for that. Otherwise records the present files as known.
 ///
 /// # Errors
-/// Nobody has said which of them counts.
-pub(super) fn takes_over(config: &Config, names: &Names) -> Result<bool, String> {
-    let folder = Path::new(&config.dir);
-    let files = files(folder, names);
-    let (lines, known) = (lines(folder, &files), fs::read_to_string(folder.join(KNOWN)));
-    let known = known.unwrap_or_default();
-    if lines.concat() == known {
-        return Ok(false);
+/// There is a file that may hold other data, and the operator has not said which data count.
+pub(super) fn replacement(
+    config: &Config,
+    origin: Origin,
+    known: &mut KnownFiles,
+) -> Result<Option<Files>, String> {
+    let names = config.file_names();
+    let rdb = Some(known.dir().join(&names.rdb)).filter(|path| path.is_file());
+    let status = known.rdb_status(&names.rdb);
+    let is_unknown = matches!(status, None | Some(FileStatus::Replaced));
+    // `tar` reads the file and the list at different times, and saves may come between them.
+    let may_be_archived = |path: &PathBuf| {
+        origin != Origin::Original && (status.is_some() || File::open(path).is_ok_and(is_from_save))
+    };
+    let foreign = rdb.as_ref().filter(|path| is_unknown && !may_be_archived(path));
+    let conflict =
+        foreign.map(|path| foreign_rdb(path)).or_else(|| newer_append_only(config, known));
+    if config.import_redis == Import::Newer && !is_one_of_several(config) && conflict.is_some() {
+        return not_imported(&names, known);
     }
-    let own = own_files(folder).map(|path| written_at(&path)).max().unwrap_or(0);
-    let is_unknown = |line: &String| !known.split_inclusive('\n').any(|own| own == line);
-    let newer = files
-        .iter()
-        .zip(&lines)
-        .filter(|(path, line)| is_unknown(line) && written_at(path) > own && is_of_redis(path));
-    let newest = newer.map(|(path, _)| (written_at(path), path)).max();
-    let is_alone = !config.join && config.members.len() < 2; // the others have what is newest
-    if let Some((at, path)) = newest.filter(|_| is_alone) {
-        let (path, at, own) = (path.display(), date(at), date(own));
-        let signs = format!(
-            "a Redis has run in {} after it: {path} was written at {at}, and this node wrote last at {own}",
-            config.dir
-        );
-        match config.import_redis {
-            Import::Newer => return Ok(true),
-            Import::No => tracing::warn!("this node goes on with its own data, though {signs}"),
-            Import::Yes | Import::Supported => {
-                return Err(format!(
-                    "this node does not start, because {signs}. What clients wrote to that Redis is not in this node's data, and what they \
-                 wrote to this node is not in Redis's. Nothing was changed. Say once which data are to count: with --import-redis newer \
-                 Redis's take the place of this node's, which are deleted; with --import-redis no this node goes on with its own"
-                ));
-            }
+    match (&conflict, &rdb) {
+        (Some(conflict), _) if config.import_redis == Import::No => {
+            tracing::warn!(
+                "this node goes on with its own data (--import-redis no), although {conflict}"
+            );
         }
+        (Some(conflict), _) => return Err(refusal(config, conflict)),
+        (None, Some(path)) if is_unknown || status == Some(FileStatus::Skipped) => {
+            tracing::warn!("{}", not_loaded(path))
+        }
+        (None, Some(path)) => tracing::info!("{}", not_loaded(path)),
+        (None, None) => {}
     }
-    if let Err(error) = remember(folder, names) {
+    record_skipped(config, known);
+    Ok(None)
+}
+
+fn foreign_rdb(path: &Path) -> String {
+    format!(
+        "{} (of {}) is not the last RDB file that this node wrote or imported. It may be a backup that was put there, or a Redis may have \
+         run in this directory",
+        path.display(),
+        date(Files::rdb(path).written_at())
+    )
+}
+
+/// Describes an unknown append-only file that was written after this node's files, if there is one. Other members have the newest data.
+fn newer_append_only(config: &Config, known: &KnownFiles) -> Option<String> {
+    let files = known.append_only_files(&config.file_names());
+    let unknown =
+        files.into_iter().filter(|(_, status)| status.is_none() && !is_one_of_several(config));
+    let (at, path) = unknown.map(|(path, _)| (written_at(&path), path)).max()?;
+    let own = own_files(known.dir()).map(|path| written_at(&path)).max().unwrap_or(0);
+    (at > own).then(|| {
+        format!(
+            "a Redis has run in this directory: {} was written at {}, and this node wrote last at {}",
+            path.display(),
+            date(at),
+            date(own)
+        )
+    })
+}
+
+fn refusal(config: &Config, conflict: &str) -> String {
+    let advice = if is_one_of_several(config) {
+        "A member of a cluster can't load the file by itself. Move the file out of the directory and start the node. To bring the file's \
+         data into the cluster, then run `steadfast restore FILE --empty-first --host NODE`. Or start once with --import-redis no to leave \
+         the file where it is"
+    } else {
+        "Say once which data count: with --import-redis newer the file's data replace this node's, which are deleted; with --import-redis \
+         no this node goes on with its own"
+    };
+    format!("this node does not start, because {conflict}. Nothing was changed. {advice}")
+}
+
+fn not_loaded(path: &Path) -> String {
+    let path = path.display();
+    format!(
+        "{path} is not loaded, because this node's data come from its log. To replace them with that file's, run `steadfast restore {path} \
+         --empty-first`"
+    )
+}
+
+/// The files to import: the RDB file or the append-only file, whichever this node has not imported yet, or else the newer one.
+pub(super) fn not_imported(names: &Names, known: &KnownFiles) -> Result<Option<Files>, String> {
+    let rdb = known.dir().join(&names.rdb);
+    let is_imported =
+        matches!(known.rdb_status(&names.rdb), Some(FileStatus::Saved | FileStatus::Imported));
+    let is_new = |(_, status): &(PathBuf, Option<FileStatus>)| {
+        matches!(status, None | Some(FileStatus::Pending))
+    };
+    match (rdb.is_file() && !is_imported, known.append_only_files(names).iter().any(is_new)) {
+        (true, false) => Ok(Some(Files::rdb(&rdb))),
+        (false, true) => Files::append_only(known.dir(), names),
+        _ => Files::within(known.dir(), names),
+    }
+}
+
+/// Records that the node goes on without the files that it does not know. If that fails, the next start only asks again.
+pub(super) fn record_skipped(config: &Config, known: &mut KnownFiles) {
+    let recorded = known.record_present(&config.file_names(), |status| match status {
+        Some(FileStatus::Pending) => FileStatus::Imported,
+        None | Some(FileStatus::Replaced) => FileStatus::Skipped,
+        Some(status) => status,
+    });
+    if let Err(error) = recorded {
         tracing::warn!(
-            "cannot write {KNOWN} in {}: {error}. The next start tries again",
+            "cannot record which RDB files {} holds: {error}. The next start tries again",
             config.dir
         );
     }
-    Ok(false)
+}
+
+/// The RDB file that a node without persistence loads, as Redis would. Logs which files it does not read.
+pub(super) fn loaded_into_memory(config: &Config, known: &KnownFiles) -> Option<Files> {
+    let names = config.file_names();
+    let has_log = own_files(known.dir()).next().is_some();
+    if has_log {
+        tracing::warn!(
+            "{} holds the data of a durable node. They are neither read nor changed; a start with --appendonly yes uses them again",
+            config.dir
+        );
+    }
+    if let Some((path, _)) = known.append_only_files(&names).first() {
+        tracing::warn!(
+            "{} is neither read nor changed, because of --appendonly no",
+            path.display()
+        );
+    }
+    let path = Some(known.dir().join(&names.rdb)).filter(|path| path.is_file())?;
+    let is_of_log =
+        has_log && !matches!(known.rdb_status(&names.rdb), None | Some(FileStatus::Replaced));
+    if config.import_redis == Import::No {
+        tracing::warn!("{} is not loaded (--import-redis no)", path.display());
+    } else if is_of_log {
+        tracing::warn!(
+            "{} is not loaded, because it belongs to the durable node and may be older than its log",
+            path.display()
+        );
+    } else {
+        return Some(Files::rdb(&path));
+    }
+    None
+}
+
+/// Warns if Redis, whose default `dir` is the working directory, would load an RDB file that this node does not look at.
+pub fn warn_of_dump_in_working_directory(config: &Config) {
+    let name = config.persistence.rdb_name();
+    if config.dir == Config::default().dir && Path::new(name).is_file() {
+        tracing::warn!(
+            "./{name} is not loaded, because the data directory is {}. To load it, start with --dir .",
+            config.dir
+        );
+    }
 }

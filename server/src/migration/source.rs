@@ -127,6 +127,7 @@ impl From<ReadError> for Broken {
         match error {
             ReadError::Ended { .. } => Self::Link("it closed the connection".to_owned()),
             ReadError::Io(error) => error.into(),
+            ReadError::Unsupported(_) => Self::Refused(error.to_string()),
             ReadError::Damaged { .. } => {
                 Self::Refused(format!("what it sends is damaged: {error}"))
             }
@@ -255,6 +256,8 @@ impl Source {
         let mut input = self.connect(progress)?;
         // An old one may not know what it is told here; it matters to people alone.
         ask(&mut input, &["REPLCONF", "listening-port", "0"])?;
+        // Valkey 9 sends hashes with field deadlines only to a replica that names such a release. Redis answers with an error.
+        ask(&mut input, &["REPLCONF", "version", "9.1.0"])?;
         expect(&mut input, &["REPLCONF", "capa", "eof", "capa", "psync2"])?;
         Ok(input)
     }

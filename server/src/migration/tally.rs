@@ -1,6 +1,6 @@
 //! What an import has done, and what it had to leave out: counted, with a name for each kind.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// See the file's head.
@@ -8,6 +8,8 @@ use std::fmt;
 pub(super) struct Tally {
     /// Keys of RDB files.
     pub(super) keys: u64,
+    /// Those of them whose deadline had passed.
+    pub(super) expired_keys: u64,
     /// Libraries of functions, of the same files.
     pub(super) libraries: u64,
     /// Commands.
@@ -18,6 +20,10 @@ pub(super) struct Tally {
     pub(super) evicted: u64,
     /// Users and settings of a backup that nobody has asked for.
     pub(super) left_alone: u64,
+    /// Descriptions of metadata that no key or value depends on, and that was not imported.
+    pub(super) skipped: BTreeSet<String>,
+    /// Whether the node runs without persistence.
+    pub(super) is_in_memory_only: bool,
     /// By what it is: how many, and one of them.
     left_out: BTreeMap<String, (u64, String)>,
 }
@@ -54,7 +60,20 @@ impl Tally {
             let text = "users and settings of the node that wrote this are left alone: `steadfast restore` brings them in as well";
             remarks = format!("{remarks}. {} {text}", self.left_alone);
         }
+        if !self.skipped.is_empty() {
+            let skipped: Vec<&str> = self.skipped.iter().map(String::as_str).collect();
+            remarks = format!("{remarks}. This metadata was skipped: {}", skipped.join("; "));
+        }
         remarks
+    }
+
+    /// Says where the node keeps the imported data.
+    pub(super) const fn where_stored(&self) -> &'static str {
+        if self.is_in_memory_only {
+            "the node runs without persistence, so it holds them only in memory"
+        } else {
+            "all of it is on the node's disk"
+        }
     }
 
     /// What is missing, as a part of a sentence.

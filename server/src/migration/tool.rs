@@ -76,7 +76,7 @@ async fn import_files(args: &ImportArgs) -> Result<String, String> {
     }
     let copier = connect(&args.target, files.has_commands).await?;
     let tally = bring_in(copier, files, before(args)).await?;
-    judged(args, &tally, format!("imported {tally}; all of it is on the node's disk"))
+    judged(args, &tally, format!("imported {tally}; {}", tally.where_stored()))
 }
 
 async fn restore_backup(args: &RestoreArgs) -> Result<String, String> {
@@ -85,7 +85,7 @@ async fn restore_backup(args: &RestoreArgs) -> Result<String, String> {
     copier.shared = Some(Shared::new(args.target.user.as_deref().unwrap_or_default()));
     let before = if args.empty_first { Before::Emptied } else { Before::MustBeEmpty };
     let tally = bring_in(copier, files, before).await?;
-    let done = format!("restored {tally}; all of it is on the node's disk{}", tally.remarks());
+    let done = format!("restored {tally}; {}{}", tally.where_stored(), tally.remarks());
     if tally.is_whole() {
         return Ok(done);
     }
@@ -114,7 +114,7 @@ async fn bring_in(
 }
 
 /// Reads files to their end before anything is deleted for their sake.
-async fn read_through(files: &Files) -> Result<(), String> {
+pub(super) async fn read_through(files: &Files) -> Result<(), String> {
     let files = files.clone();
     for path in &files.paths {
         // What comes from a pipe comes once.

@@ -100,7 +100,11 @@ impl Files {
         Ok(Some(Self { passed_over, ..newer.clone() }))
     }
 
-    fn append_only(folder: &Path, names: &Names) -> Result<Option<Self>, String> {
+    /// The append-only file in a folder, if there is one.
+    ///
+    /// # Errors
+    /// A sentence: its manifest can't be read, or names files that are missing.
+    pub fn append_only(folder: &Path, names: &Names) -> Result<Option<Self>, String> {
         let manifest_name = format!("{}.manifest", names.aof);
         let (inner, alone) = (folder.join(&names.folder), folder.join(&manifest_name));
         let path = inner.join(manifest_name);

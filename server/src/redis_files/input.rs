@@ -27,6 +27,8 @@ pub enum ReadError {
         /// What is wrong there.
         why: Cow<'static, str>,
     },
+    /// The file may be intact, but has something that this release can't read or skip. The text names it.
+    Unsupported(String),
     /// The system's reason.
     Io(io::Error),
 }
@@ -36,6 +38,7 @@ impl fmt::Display for ReadError {
         match self {
             Self::Ended { at } => write!(f, "it ends too early, after {at} bytes"),
             Self::Damaged { at, why } => write!(f, "it is damaged at byte {at}: {why}"),
+            Self::Unsupported(what) => write!(f, "this release does not support {what}"),
             Self::Io(error) => write!(f, "it can't be read: {error}"),
         }
     }

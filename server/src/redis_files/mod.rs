@@ -2,15 +2,22 @@
 //! And written, for the way back.
 
 mod aof;
+mod convert;
 mod folder;
+mod from_snapshot;
 mod input;
+mod known;
 mod rdb;
 mod value;
+mod version;
 mod write;
 
 pub use aof::next_command;
+pub use convert::convert_payload;
 pub use folder::{Files, Names, written_at};
+pub use from_snapshot::Converter;
 pub use input::{Input, ReadError};
-pub use rdb::{Entry, Item, RdbReader, Usage, head};
+pub use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};
+pub use rdb::{Entry, Item, RdbReader, Usage, head, is_from_save};
 pub use value::Kind;
-pub use write::{RdbWriter, Reads, write_state};
+pub use write::{FileKind, RdbWriter, Reads, write_state};

@@ -1,20 +1,32 @@
-//! RDB files key by key, as Redis 4 to 7.4 write them (versions 7 to 12), and older ones. Holds one value at a time. What is behind the
-//! file is left: an append-only file may go on there, or a connection.
+//! RDB files key by key, as Redis up to 8.10 and Valkey up to 9.1 write them. Holds one value at a time. What is behind the file is left:
+//! an append-only file may go on there, or a connection.
 
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use steadfast_core::rdb::{VERSION_READ_MAX, finish};
+use steadfast_core::rdb::FOOTER_BYTES;
 
+use super::convert::{Templates, read_value};
 use super::input::{Input, ReadError};
 use super::value::{Kind, Walk, module_name};
+use super::version::Version;
 
-const MAGIC: &[u8; 5] = b"REDIS";
-/// From this version on a checksum stands at the end.
-const VERSION_SUMMED: u16 = 5;
+/// The auxiliary field with the highest fencing token that the writing node had issued.
+pub(super) const FENCING_TOKEN: &str = "steadfast-fencing-token";
+/// The auxiliary field that marks a file which a node has written under `dbfilename`.
+pub(super) const SAVE_MARKER: &str = "steadfast-save";
+
+/// Bytes of a key that an error quotes.
+const KEY_BYTES_SHOWN: usize = 60;
 
 /// What stands between values.
 pub(super) mod opcode {
+    /// Opcodes count down from 255. No value type is this high.
+    pub(in crate::redis_files) const FIRST: u8 = 200;
+    /// Of Redis only.
+    pub(in crate::redis_files) const HASH_TEMPLATE: u8 = 242;
+    /// Of Redis only.
+    pub(in crate::redis_files) const KEY_METADATA: u8 = 243;
     pub(in crate::redis_files) const SLOT_INFO: u8 = 244;
     pub(in crate::redis_files) const FUNCTION: u8 = 245;
     pub(in crate::redis_files) const MODULE_AUX: u8 = 247;
@@ -68,8 +80,10 @@ pub enum Item {
     },
     /// A library of functions: its text.
     Library(Vec<u8>),
-    /// What a module keeps beside keys, by the name of its type.
-    ModuleData(String),
+    /// A description of metadata that was skipped. All keys and values can be loaded without it.
+    Skipped(String),
+    /// The highest fencing token that the node which wrote the file had issued, in decimal digits.
+    FencingToken(Vec<u8>),
     /// A setting that the nodes share whose backup this is: its name, a space, its value.
     Setting(Vec<u8>),
     /// A user of theirs, as ACL LIST shows it.
@@ -87,32 +101,31 @@ pub fn head<R: Read>(input: &mut Input<R>) -> BTreeMap<Vec<u8>, Vec<u8>> {
     facts
 }
 
+/// Whether a node has written this file with SAVE, BGSAVE or a `save` rule.
+pub fn is_from_save(file: impl Read) -> bool {
+    head(&mut Input::new(file, 0)).contains_key(SAVE_MARKER.as_bytes())
+}
+
 /// A file that is being read.
 pub struct RdbReader<'a, R> {
     input: &'a mut Input<R>,
-    version: u16,
+    version: Version,
     db: u64,
+    templates: Templates,
+    /// Metadata of the last key that was skipped and has not been reported.
+    skipped: Option<&'static str>,
 }
 
 impl<'a, R: Read> RdbReader<'a, R> {
     /// Reads the head.
     ///
     /// # Errors
-    /// It is no RDB file, or one of a version that is not known here.
+    /// It is no RDB file.
     pub fn new(input: &'a mut Input<R>) -> Result<Self, ReadError> {
         input.begin_sum();
-        let head: [u8; 9] = input.array()?;
-        let number = head.strip_prefix(MAGIC).and_then(|digits| str::from_utf8(digits).ok());
-        let Some(version) = number.and_then(|digits| digits.parse().ok()) else {
-            return Err(input.damaged("this is no RDB file"));
-        };
-        if !(1..=VERSION_READ_MAX).contains(&version) {
-            let why = format!(
-                "it is of RDB version {version}, and those up to {VERSION_READ_MAX} are known here, which is what Redis 7.4 writes"
-            );
-            return Err(input.damaged(why));
-        }
-        Ok(Self { input, version, db: 0 })
+        let version = Version::of_file(&input.array()?);
+        let version = version.ok_or_else(|| input.damaged("this is no RDB file"))?;
+        Ok(Self { input, version, db: 0, templates: Templates::new(), skipped: None })
     }
 
     /// The place of the next byte.
@@ -125,10 +138,18 @@ impl<'a, R: Read> RdbReader<'a, R> {
     /// # Errors
     /// See `ReadError`.
     pub fn next_item(&mut self) -> Result<Option<Item>, ReadError> {
+        if let Some(what) = self.skipped.take() {
+            return Ok(Some(Item::Skipped(what.to_owned())));
+        }
         let (mut expires_at, mut usage) = (None, None);
+        let is_redis_8 = self.version.is_newer_than_restore() && !self.version.is_valkey();
         loop {
             match self.input.byte()? {
-                opcode::EXPIRES_MS => expires_at = Some(u64::from_le_bytes(self.input.array()?)),
+                opcode::EXPIRES_MS => {
+                    // As in Redis, -1 stands for no deadline, and any other negative one has passed.
+                    let at = i64::from_le_bytes(self.input.array()?);
+                    expires_at = (at != -1).then(|| at.max(0).unsigned_abs());
+                }
                 opcode::EXPIRES => {
                     let seconds = u32::from_le_bytes(self.input.array()?);
                     expires_at = Some(u64::from(seconds) * 1000);
@@ -146,6 +167,9 @@ impl<'a, R: Read> RdbReader<'a, R> {
                 opcode::AUX => match &*self.text()? {
                     b"steadfast-setting" => return self.text().map(Item::Setting).map(Some),
                     b"steadfast-user" => return self.text().map(Item::User).map(Some),
+                    name if name == FENCING_TOKEN.as_bytes() => {
+                        return self.text().map(Item::FencingToken).map(Some);
+                    }
                     _ => self.skipping().string()?,
                 },
                 opcode::MODULE_AUX => {
@@ -153,11 +177,24 @@ impl<'a, R: Read> RdbReader<'a, R> {
                     self.skipping().count()?;
                     self.skipping().count()?;
                     self.skipping().module_parts()?;
-                    return Ok(Some(Item::ModuleData(name)));
+                    return Ok(Some(Item::Skipped(format!("data of the module {name}"))));
+                }
+                opcode::HASH_TEMPLATE if is_redis_8 => {
+                    let id = self.skipping().count()?;
+                    let fields = self.skipping().texts()?;
+                    self.templates.insert(id, fields);
+                }
+                opcode::KEY_METADATA if is_redis_8 => {
+                    self.skipping().each(|walk| walk.skip(4).and_then(|()| walk.module_parts()))?;
+                    self.skipped = Some("metadata that modules have attached to keys");
                 }
                 opcode::FUNCTION => return self.text().map(Item::Library).map(Some),
                 opcode::END => return self.end().map(|()| None),
-                kind => return self.key(kind, expires_at, usage).map(Some),
+                kind @ opcode::FIRST.. => return Err(self.unknown(kind, None)),
+                kind => match self.key(kind, expires_at.take(), usage.take())? {
+                    Item::Key(entry) if is_empty_collection(&entry.payload) => {}
+                    item => return Ok(Some(item)),
+                },
             }
         }
     }
@@ -169,18 +206,39 @@ impl<'a, R: Read> RdbReader<'a, R> {
         usage: Option<Usage>,
     ) -> Result<Item, ReadError> {
         let (db, key) = (self.db, self.text()?);
-        let mut walk = Walk { input: &mut *self.input, kept: Some(vec![kind]) };
-        match (walk.value(kind)?, walk.kept) {
-            (Kind::Known, Some(mut payload)) => {
-                finish(&mut payload, self.version);
-                Ok(Item::Key(Entry { db, key, expires_at, usage, payload }))
-            }
-            (kind, _) => Ok(Item::Foreign { db, key, kind }),
+        let value = read_value(&mut *self.input, (kind, self.version), &self.templates)?;
+        let value = value.ok_or_else(|| self.unknown(kind, Some(&key)))?;
+        if value.has_lost_producers {
+            self.skipped = Some("the IDs that streams remember for XADD IDMP");
         }
+        Ok(match value.kind {
+            Kind::Known => Item::Key(Entry { db, key, expires_at, usage, payload: value.payload }),
+            kind => Item::Foreign { db, key, kind },
+        })
+    }
+
+    /// The error for a value type or an opcode whose end can't be found. Only in a version whose types are all known does it prove damage.
+    fn unknown(&self, kind: u8, key: Option<&[u8]>) -> ReadError {
+        let name = match (kind, self.version.is_valkey()) {
+            (6, _) => "a value of a module from before Redis 4.0",
+            (246, _) => "a function from a release candidate of Redis 7.0",
+            (23, true) => "a path hash",
+            (243, true) => "an unfinished slot migration",
+            _ if !self.version.is_newer_than_restore() => {
+                return self.input.damaged(format!("there is no type {kind} of values"));
+            }
+            _ if key.is_some() => "a value",
+            _ => "a record",
+        };
+        let place = key.map_or_else(String::new, |key| {
+            let shown = key.get(..KEY_BYTES_SHOWN).unwrap_or(key).escape_ascii();
+            format!(", which is at key `{shown}` in database {}", self.db)
+        });
+        ReadError::Unsupported(format!("{name} (type {kind} of {}){place}", self.version))
     }
 
     fn end(&mut self) -> Result<(), ReadError> {
-        if self.version < VERSION_SUMMED {
+        if !self.version.has_checksum() {
             return Ok(());
         }
         let found = self.input.sum();
@@ -198,12 +256,22 @@ impl<'a, R: Read> RdbReader<'a, R> {
 
     /// A string as such. It may be packed.
     fn text(&mut self) -> Result<Vec<u8>, ReadError> {
-        let mut walk = Walk { input: &mut *self.input, kept: Some(Vec::new()) };
-        walk.string()?;
-        let packed = walk.kept.unwrap_or_default();
-        let unpacked = steadfast_core::rdb::unpack(&packed);
-        unpacked.ok_or_else(|| self.input.damaged("a string that can't be unpacked"))
+        self.skipping().text()
     }
+}
+
+/// Whether a payload is a collection without elements. Bugs of old Redis releases have written some, and Redis skips them when it loads.
+fn is_empty_collection(payload: &[u8]) -> bool {
+    let value = payload.get(..payload.len().saturating_sub(FOOTER_BYTES)).unwrap_or_default();
+    matches!(
+        value,
+        [1..=5 | 14 | 18, 0]
+            | [10 | 12 | 13, 11, 11, 0, 0, 0, 10, 0, 0, 0, 0, 0, 0xFF] // a ziplist
+            | [14, 1, 11, 11, 0, 0, 0, 10, 0, 0, 0, 0, 0, 0xFF]
+            | [16 | 17 | 20, 7, 7, 0, 0, 0, 0, 0, 0xFF] // a listpack
+            | [18, 1, 2, 7, 7, 0, 0, 0, 0, 0, 0xFF]
+            | [24, _, _, _, _, _, _, _, _, 0]
+    )
 }
 
 #[cfg(test)]
@@ -274,8 +342,6 @@ mod tests {
             changed[cut] ^= 1;
             assert!(read(&changed).1.is_some(), "{cut}");
         }
-        let text = read(b"REDIS0080\xff").1.map(|error| error.to_string()).unwrap_or_default();
-        assert!(text.contains("RDB version 80"), "{text}");
     }
 
     /// What Redis 7.4 and modules write beside that: sizes of slots, how much a key was used, values in parts that name themselves.
@@ -298,7 +364,7 @@ mod tests {
             .filter_map(|item| if let Item::Key(entry) = item { entry.usage } else { None })
             .collect();
         assert_eq!(usages, [Usage::Idle(9), Usage::Frequency(7)]);
-        assert_eq!(items[0], Item::ModuleData("AAAAAAAAB".to_owned()));
+        assert_eq!(items[0], Item::Skipped("data of the module AAAAAAAAB".to_owned()));
         let kind = Kind::Module("AAAAAAAAB".to_owned());
         assert_eq!(items[3], Item::Foreign { db: 0, key: b"m".to_vec(), kind });
     }

@@ -1,5 +1,6 @@
 //! Where a value of an RDB file ends. Files do not say how long one is, so each type is followed through its parts; what they hold is not
 //! looked at, for that is what RESTORE does. Values of modules are followed as well: there are none here, but something stands behind them.
+//! Encodings that RESTORE does not know are converted on the way (`convert.rs`).
 
 use std::io::Read;
 
@@ -12,6 +13,8 @@ pub enum Kind {
     Known,
     /// A value of a module, by the name of its type.
     Module(String),
+    /// An array of Redis 8.8.
+    Array,
 }
 
 /// A length, or what stands in its place.
@@ -28,8 +31,8 @@ pub(super) struct Walk<'a, R> {
 }
 
 impl<R: Read> Walk<'_, R> {
-    /// Goes to the end of a value of this type, whose number has been taken.
-    pub(super) fn value(&mut self, kind: u8) -> Result<Kind, ReadError> {
+    /// Goes to the end of a value of this type, whose number has been taken. `None` if Redis 7.4 writes no such type.
+    pub(super) fn value(&mut self, kind: u8) -> Result<Option<Kind>, ReadError> {
         match kind {
             // A string; or a collection in one: zipmap, ziplist, intset, listpack.
             0 | 9..=13 | 16 | 17 | 20 => self.string()?,
@@ -60,14 +63,14 @@ impl<R: Read> Walk<'_, R> {
                 self.skip(8)?;
                 self.string()?;
             }
-            7 => return self.module().map(Kind::Module),
+            7 => return self.module().map(Kind::Module).map(Some),
             15 | 19 | 21 => self.stream(kind)?,
-            kind => return Err(self.input.damaged(format!("there is no type {kind} of values"))),
+            _ => return Ok(None),
         }
-        Ok(Kind::Known)
+        Ok(Some(Kind::Known))
     }
 
-    fn each(
+    pub(super) fn each(
         &mut self,
         mut one: impl FnMut(&mut Self) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
@@ -102,7 +105,7 @@ impl<R: Read> Walk<'_, R> {
     }
 
     /// Entries by the listpack, numbers that are later than them, groups with what they have not confirmed, and their consumers.
-    fn stream(&mut self, kind: u8) -> Result<(), ReadError> {
+    pub(super) fn stream(&mut self, kind: u8) -> Result<(), ReadError> {
         self.strings(2)?;
         // Length and last id; then the first id, the last one that was deleted, and how many there ever were.
         self.counts(if kind == 15 { 3 } else { 8 })?;
@@ -113,19 +116,41 @@ impl<R: Read> Walk<'_, R> {
                 walk.skip(16 + 8)?;
                 walk.count().map(drop)
             })?;
-            walk.each(|walk| {
+            let consumers_at = walk.kept_bytes();
+            let consumers = walk.count()?;
+            let count_range = consumers_at..walk.kept_bytes();
+            for _ in 0..consumers {
                 walk.string()?;
-                walk.skip(if kind == 21 { 16 } else { 8 })?;
-                walk.each(|walk| walk.skip(16))
-            })
+                walk.skip(if kind >= 21 { 16 } else { 8 })?;
+                walk.each(|walk| walk.skip(16))?;
+            }
+            if kind == 27 { walk.released_entries(consumers, count_range) } else { Ok(()) }
         })
     }
 
-    fn counts(&mut self, how_many: u8) -> Result<(), ReadError> {
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.kept.as_ref().map_or(0, Vec::len)
+    }
+
+    /// A walk over the same input that keeps nothing.
+    pub(super) fn skipping(&mut self) -> Walk<'_, R> {
+        Walk { input: &mut *self.input, kept: None }
+    }
+
+    /// Reads a string and returns its content, without keeping its bytes.
+    pub(super) fn text(&mut self) -> Result<Vec<u8>, ReadError> {
+        let mut walk = Walk { input: &mut *self.input, kept: Some(Vec::new()) };
+        walk.string()?;
+        let packed = walk.kept.unwrap_or_default();
+        let unpacked = steadfast_core::rdb::unpack(&packed);
+        unpacked.ok_or_else(|| self.input.damaged("a string that can't be unpacked"))
+    }
+
+    pub(super) fn counts(&mut self, how_many: u8) -> Result<(), ReadError> {
         (0..how_many).try_for_each(|_| self.count().map(drop))
     }
 
-    fn skip(&mut self, length: u64) -> Result<(), ReadError> {
+    pub(super) fn skip(&mut self, length: u64) -> Result<(), ReadError> {
         let Self { input, kept } = self;
         input.take(length, &mut |piece| {
             if let Some(kept) = kept {

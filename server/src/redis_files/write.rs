@@ -7,9 +7,9 @@ use steadfast_core::access::DATABASES;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::rdb::{FOOTER_BYTES, crc64};
 use steadfast_core::reply::Reply;
-use steadfast_core::snapshot::Dumped;
+use steadfast_core::snapshot::{Dumped, DumpedPart};
 
-use super::rdb::opcode;
+use super::rdb::{FENCING_TOKEN, SAVE_MARKER, opcode};
 use crate::config::users;
 
 /// What Redis 7.0 reads; and, for hashes whose fields have deadlines, what 7.4 does.
@@ -26,6 +26,23 @@ pub enum Reads {
     Redis70,
     /// Redis 7.4 and later.
     Redis74,
+}
+
+impl Reads {
+    /// The oldest Redis that can load this state.
+    pub fn of(state: &StateMachine) -> Self {
+        let is_plain = (0..DATABASES).all(|db| state.database_stats(db).subexpiry == 0);
+        if is_plain { Self::Redis70 } else { Self::Redis74 }
+    }
+}
+
+/// What an RDB file is written for, which decides what it holds beside keys, functions and the highest fencing token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileKind {
+    /// The file `dbfilename`. Like Redis's it has no users and no settings, so loading it never brings back a revoked password.
+    Save,
+    /// A backup or an export, with the ACL users and shared settings. Redis ignores them, and `steadfast restore` reads them.
+    Backup,
 }
 
 /// See the file's head.
@@ -53,22 +70,35 @@ impl RdbWriter {
         writer
     }
 
-    /// Writes the head and everything in a state apart from its keys: libraries of functions, and the ACL users and shared settings, which
-    /// Redis ignores and `steadfast restore` reads.
-    pub fn for_state(state: &StateMachine, reads: Reads, out: &mut Vec<u8>) -> Self {
+    /// Writes the head and everything in a state apart from its keys.
+    pub(super) fn for_state(
+        state: &StateMachine,
+        kind: FileKind,
+        reads: Reads,
+        out: &mut Vec<u8>,
+    ) -> Self {
         let mut file = Self::new(reads, state.last_stamp().time.0, out);
-        for (name, value) in state.settings().all() {
-            file.fact("steadfast-setting", format!("{name} {value}").as_bytes(), out);
-        }
-        // Until users are changed, `default` has the password of whichever node it is on.
-        for (name, user) in state.users().iter().filter(|_| !state.users().are_untouched()) {
-            file.fact("steadfast-user", &users::line(name, &user.rules()), out);
+        file.fact(FENCING_TOKEN, state.revision().to_string().as_bytes(), out);
+        match kind {
+            FileKind::Save => file.fact(SAVE_MARKER, b"yes", out),
+            FileKind::Backup => file.settings_and_users(state, out),
         }
         state.libraries().for_each(|library| file.library(library, out));
         file
     }
 
-    fn put(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
+    fn settings_and_users(&mut self, state: &StateMachine, out: &mut Vec<u8>) {
+        for (name, value) in state.settings().all() {
+            self.fact("steadfast-setting", format!("{name} {value}").as_bytes(), out);
+        }
+        // Until users are changed, `default` has the password of whichever node it is on.
+        for (name, user) in state.users().iter().filter(|_| !state.users().are_untouched()) {
+            self.fact("steadfast-user", &users::line(name, &user.rules()), out);
+        }
+    }
+
+    /// Writes bytes as they are.
+    pub(super) fn put(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         self.sum = crc64(self.sum, bytes);
         out.extend_from_slice(bytes);
     }
@@ -116,9 +146,10 @@ impl RdbWriter {
         }
     }
 
-    /// A key. False if it would need `Reads::Redis74`, and nothing was written.
+    /// A key with its whole value or the first part of it. False if it would need `Reads::Redis74`, and nothing was written.
     pub fn key(&mut self, key: &Dumped, out: &mut Vec<u8>) -> bool {
-        let value = key.payload.len().checked_sub(FOOTER_BYTES);
+        let footer_bytes = if matches!(key.part, DumpedPart::Whole) { FOOTER_BYTES } else { 0 };
+        let value = key.payload.len().checked_sub(footer_bytes);
         let value = value.and_then(|end| key.payload.get(..end)?.split_first());
         let Some((&kind, value)) = value else { return true };
         if kind == HASH_TIMED && self.reads == Reads::Redis70 {
@@ -153,7 +184,7 @@ pub fn write_state(
     mut out: impl Write,
 ) -> io::Result<Option<u64>> {
     let mut bytes = Vec::new();
-    let mut file = RdbWriter::for_state(machine, reads, &mut bytes);
+    let mut file = RdbWriter::for_state(machine, FileKind::Backup, reads, &mut bytes);
     for db in 0..DATABASES {
         let mut cursor = b"0".to_vec();
         loop {
@@ -168,7 +199,10 @@ pub fn write_state(
                     _ => None,
                 };
                 let (key, payload) = (key.to_vec(), payload.into_owned());
-                if !file.key(&Dumped { db, key, expires_at, payload }, &mut bytes) {
+                if !file.key(
+                    &Dumped { db, key, expires_at, payload, part: DumpedPart::Whole },
+                    &mut bytes,
+                ) {
                     return Ok(None);
                 }
                 out.write_all(&bytes)?;

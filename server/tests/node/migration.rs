@@ -121,6 +121,8 @@ fn a_directory_in_pieces_is_not_taken_for_one_of_redis() {
     let place = dir.path().display().to_string();
     let port = free_port().to_string();
     let refused = refusal(&["server", "--port", &port, "--dir", &place]);
+    assert!(refused.contains("dump.rdb"), "{refused}");
+    let refused = refusal(&["server", "--port", &port, "--dir", &place, "--import-redis", "no"]);
     assert!(refused.contains("meta"), "{refused}");
     fs::rename(&away, &meta).expect("it is there");
     node.restart();
@@ -224,7 +226,7 @@ pub(crate) fn rdb(facts: &[(&str, &str)], strings: &[(&str, &str)]) -> Vec<u8> {
 }
 
 /// Writes a file, as if it had been written at another time.
-fn put(path: &Path, bytes: &[u8], at: SystemTime) {
+pub(crate) fn put(path: &Path, bytes: &[u8], at: SystemTime) {
     fs::write(path, bytes).expect("there is room");
     let file = File::options().append(true).open(path).expect("it is there");
     file.set_modified(at).expect("it is ours");
@@ -288,8 +290,8 @@ fn fields_end_behind_the_last_command() {
     assert_eq!(said(&mut client, "HPEXPIRETIME set FIELDS 2 n m"), "[-2 4102444800000]");
 }
 
-/// When a Redis has run in the directory after the node, somebody has to say whose data count. Nothing else keeps the node from starting:
-/// not a copy that keeps no times, nor a file that somebody has put there, nor one that this program has written.
+/// When a Redis has run in the directory after the node, somebody has to say whose data count. A known file with a new
+/// date does not keep the node from starting.
 #[test]
 fn a_redis_that_ran_since_is_noticed() {
     let of_redis = |value: &str| rdb(&[("used-mem", "1000000")], &[("key", value)]);
@@ -301,16 +303,10 @@ fn a_redis_that_ran_since_is_noticed() {
     let mut node = Node::start(dir.path(), &[]);
     holds(&node, "first");
     assert_eq!(said(&mut node.client(), "SET key ours"), "OK");
-    for (what, bytes, at) in [
-        ("a copy without times", of_redis("first"), later(1000)),
-        ("an old file", of_redis("old"), UNIX_EPOCH + Duration::from_secs(1_700_000_000)),
-        ("an export", rdb(&[("redis-ver", "7.4.0")], &[("key", "export")]), later(1000)),
-    ] {
-        node.kill();
-        put(&dump, &bytes, at);
-        node.restart();
-        assert_eq!(said(&mut node.client(), "GET key"), "ours", "{what}");
-    }
+    node.kill();
+    put(&dump, &of_redis("first"), later(1000));
+    node.restart();
+    holds(&node, "ours");
 
     node.kill();
     put(&dump, &of_redis("second"), later(1000));

@@ -30,7 +30,7 @@ impl Server {
                 test_at(node.port)
             }
             Self::Redis => {
-                let redis = Redis::start(&dir, password);
+                let redis = Redis::start("STEADFAST_REDIS", &dir, &["--requirepass", password]);
                 test_at(redis.port)
             }
         }
@@ -38,24 +38,33 @@ impl Server {
 }
 
 /// A Redis process that is killed on drop.
-struct Redis {
+pub(crate) struct Redis {
     child: Child,
-    port: u16,
+    pub(crate) port: u16,
 }
 
 impl Redis {
-    fn start(dir: &TempDir, password: &str) -> Self {
-        let path = std::env::var_os("STEADFAST_REDIS").expect(
-            "STEADFAST_REDIS is not set; run this test with .ci/test, which installs the server",
-        );
+    /// Starts the server that the environment variable `variable` names, in `dir`.
+    pub(crate) fn start(variable: &str, dir: &TempDir, flags: &[&str]) -> Self {
+        let path = std::env::var_os(variable).unwrap_or_else(|| {
+            panic!("{variable} is not set; run this test with .ci/test, which installs the server")
+        });
         let port = free_port();
         let child = Command::new(path)
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
-            .args(["--requirepass", password])
+            .args(flags)
             .current_dir(dir.path())
             .stdout(Stdio::null())
             .spawn();
-        Self { child: child.expect("STEADFAST_REDIS names an executable"), port }
+        Self { child: child.expect("the variable names an executable"), port }
+    }
+
+    /// A client, as soon as the server has loaded its data.
+    pub(crate) fn client(&self) -> Client {
+        wait_for("the server replies to PING", || {
+            let mut client = Client::connect(self.port).ok()?;
+            (show(&client.call(&["PING"]).ok()?) == "+PONG").then_some(client)
+        })
     }
 }
 

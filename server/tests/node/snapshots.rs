@@ -66,7 +66,7 @@ fn a_snapshot_is_taken_on_demand_while_writes_go_on() {
     let refused = client.refused(&["BGSAVE", "NOW"]);
     assert_eq!(refused, "ERR syntax error");
     let scheduled = client.call(&["BGSAVE", "SCHEDULE"]).expect("it serves");
-    assert_eq!(scheduled, Reply::Status(b"Background saving scheduled".as_slice().into()));
+    assert_eq!(scheduled, Reply::Status(b"Background saving started".as_slice().into()));
 }
 
 /// What a snapshot has kept of a large value is freed behind it, also where nobody writes any more.

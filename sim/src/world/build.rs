@@ -273,6 +273,7 @@ fn add_node(
             observer: Rc::new(observer),
             placement: Placement::Tasks,
             predecessor: None,
+            rdb_directory: None,
             questions: None,
         };
         let level = SEMANTICS_LEVEL + u32::from(next_release.get());

@@ -1,0 +1,139 @@
+//! The data directory of a node without persistence. The log and the snapshots are written as on any node, and their bytes are dropped, so
+//! memory holds no second copy of the data. A single node never reads them while it runs, provided that it does not scrub them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use steadfast_replication::ports::{Disk, File};
+
+use super::disk::draw_id;
+
+/// A file keeps its content up to this length, so that small records can be read back.
+const KEPT_BYTES_MAX: u64 = 64 << 10;
+
+/// A directory in memory that is empty at each start, and keeps only the length of a large file.
+#[derive(Debug, Default)]
+pub struct NullDisk {
+    files: Mutex<BTreeMap<String, NullFile>>,
+}
+
+/// A file of a [`NullDisk`].
+#[derive(Debug, Clone, Default)]
+pub struct NullFile(Arc<Mutex<Content>>);
+
+#[derive(Debug, Default)]
+struct Content {
+    length: u64,
+    /// Shorter than `length` once the content has been dropped.
+    bytes: Vec<u8>,
+}
+
+impl Content {
+    const fn is_kept(&self) -> bool {
+        self.bytes.len() as u64 == self.length
+    }
+
+    fn resize(&mut self, length: u64) {
+        if self.is_kept() && length <= KEPT_BYTES_MAX {
+            self.bytes.resize(length as usize, 0);
+        } else {
+            self.bytes = Vec::new();
+        }
+        self.length = length;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Disk for NullDisk {
+    type File = NullFile;
+
+    fn open(&self, name: &str) -> io::Result<NullFile> {
+        Ok(lock(&self.files).get(name).ok_or(io::ErrorKind::NotFound)?.clone())
+    }
+
+    fn create(&self, name: &str) -> io::Result<NullFile> {
+        let mut files = lock(&self.files);
+        if files.contains_key(name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        Ok(files.entry(name.to_owned()).or_default().clone())
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        Ok(lock(&self.files).keys().cloned().collect())
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let mut files = lock(&self.files);
+        let file = files.remove(from).ok_or(io::ErrorKind::NotFound)?;
+        files.insert(to.to_owned(), file);
+        Ok(())
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        lock(&self.files).remove(name).ok_or(io::ErrorKind::NotFound)?;
+        Ok(())
+    }
+
+    async fn sync_directory(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(u64::MAX)
+    }
+
+    fn draw_id(&self) -> Option<u128> {
+        Some(draw_id())
+    }
+
+    fn describe(&self, name: &str) -> String {
+        format!("{name} (in memory)")
+    }
+}
+
+impl File for NullFile {
+    fn again(&self) -> io::Result<Self> {
+        Ok(self.clone())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(lock(&self.0).length)
+    }
+
+    fn set_len(&mut self, bytes: u64) -> io::Result<()> {
+        lock(&self.0).resize(bytes);
+        Ok(())
+    }
+
+    fn allocate(&mut self, bytes: u64) -> io::Result<()> {
+        self.set_len(bytes)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let content = lock(&self.0);
+        if !content.is_kept() {
+            return Err(io::Error::other("a node without persistence has not kept this file"));
+        }
+        io::Read::read(&mut content.bytes.get(offset as usize..).unwrap_or_default(), buffer)
+    }
+
+    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let (mut content, end) = (lock(&self.0), offset + bytes.len() as u64);
+        if end > content.length {
+            content.resize(end);
+        }
+        if let Some(range) = content.bytes.get_mut(offset as usize..end as usize) {
+            range.copy_from_slice(bytes);
+        }
+        Ok(())
+    }
+
+    async fn sync(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

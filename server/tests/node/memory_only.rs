@@ -1,0 +1,143 @@
+//! A single node with `--save "" --appendonly no` keeps its data only in memory.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::harness::{Node, TempDir, said, steadfast};
+use crate::rdb_saves::{contains, expect};
+use crate::rdb_starts::next_token;
+use crate::three_nodes::Cluster;
+
+const OFF: [&str; 4] = ["--save", "", "--appendonly", "no"];
+
+fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let entries = fs::read_dir(dir).expect("the directory exists").flatten();
+    entries.map(|file| (file.path(), fs::read(file.path()).expect("it is a file"))).collect()
+}
+
+/// The node runs in a directory that not even root could create, says so, and restarts empty with higher fencing tokens.
+#[test]
+fn it_needs_no_directory_and_restarts_empty() {
+    let logs = TempDir::new();
+    let log = logs.path().join("log");
+    let mut node = Node::start(
+        Path::new("/dev/null/data"),
+        &[&OFF[..], &["--logfile", &log.display().to_string()]].concat(),
+    );
+    let mut highest = 0;
+    for signal in ["TERM", "KILL", "TERM"] {
+        let mut client = node.client();
+        expect(&mut client, &[("DBSIZE", "0"), ("SET key 1", "OK")]);
+        let token = next_token(&mut client);
+        assert!(token > highest);
+        highest = token;
+        node.signal(signal);
+        assert_eq!(node.exit_code(), (signal == "TERM").then_some(0));
+        node.restart();
+    }
+    assert!(contains(&log, "persistence is off") && !contains(&log, "cannot"));
+    assert!(node.client().refused(&["SAVE"]).starts_with("ERR cannot write"));
+}
+
+/// The files of a durable node, including its `dump.rdb`, are neither loaded nor changed. Either flag alone leaves a node durable.
+#[test]
+fn it_leaves_existing_files_alone() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &[]);
+    expect(&mut node.client(), &[("SET key durable", "OK"), ("SAVE", "OK")]);
+    node.kill();
+    let before = files(dir.path());
+    node.restart_once_with(&OFF);
+    expect(&mut node.client(), &[("DBSIZE", "0"), ("SET key volatile", "OK")]);
+    node.signal("TERM");
+    assert_eq!(node.exit_code(), Some(0));
+    assert!(files(dir.path()) == before);
+    for flags in [&OFF[..2], &OFF[2..]] {
+        node.restart_once_with(flags);
+        expect(&mut node.client(), &[("GET key", "durable")]);
+        node.kill();
+    }
+}
+
+/// Commands that promise a disk are refused. SAVE and backups work, and a start loads the saved file as Redis does.
+#[test]
+fn commands_do_not_pretend_that_there_is_a_log() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &OFF);
+    let mut client = node.client();
+    expect(
+        &mut client,
+        &[
+            ("SET key saved", "OK"),
+            ("WAITAOF 0 0 0", "[0 0]"),
+            ("CONFIG GET appendonly", "[appendonly no]"),
+        ],
+    );
+    assert_eq!(node.info("aof_enabled").as_deref(), Some("0"));
+    assert!(said(&mut client, "WAITAOF 1 0 0").contains("appendonly is disabled"));
+    assert!(
+        said(&mut client, "CONFIG SET appendonly yes").contains("restart it with --appendonly yes")
+    );
+    assert!(said(&mut client, "RAFT ADD 2 127.0.0.1:1").contains("without persistence"));
+
+    let other = TempDir::new();
+    let (backup, port) =
+        (other.path().join("backup.rdb").display().to_string(), node.port.to_string());
+    for words in [
+        &["backup", &backup, "--port", &port][..],
+        &["restore", &backup, "--port", &port, "--empty-first"],
+    ] {
+        let output = steadfast(words).output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    }
+    assert!(files(dir.path()).is_empty());
+    expect(&mut client, &[("GET key", "saved"), ("SAVE", "OK"), ("SET key lost", "OK")]);
+    let saved = files(dir.path());
+    assert_eq!(saved.keys().collect::<Vec<_>>(), [&dir.path().join("dump.rdb")]);
+    node.kill();
+    node.restart();
+    expect(&mut node.client(), &[("GET key", "saved")]);
+    assert!(files(dir.path()) == saved);
+    node.kill();
+    node.restart_once_with(&["--appendonly", "yes"]);
+    expect(&mut node.client(), &[("GET key", "saved")]);
+}
+
+/// Memory holds neither the log nor snapshots, however much is written.
+#[test]
+fn memory_stays_bounded_under_writes() {
+    let dir = TempDir::new();
+    let node = Node::start(
+        dir.path(),
+        &[&OFF[..], &["--snapshot-log-bytes", "4mb", "--segment-bytes", "1048576"]].concat(),
+    );
+    let mut client = node.client();
+    let number = |field: &str| {
+        node.info(field).and_then(|text| text.parse::<u64>().ok()).expect("INFO has the number")
+    };
+    let (before, command) = (number("used_memory_rss"), format!("SET key {}", "v".repeat(100_000)));
+    for _ in 0..1000 {
+        assert_eq!(said(&mut client, &command), "OK");
+    }
+    assert!(number("snapshot_index") > 0, "the log was never cut short");
+    assert!(
+        number("used_memory_rss") < before + (30 << 20),
+        "{before} grew to {}",
+        number("used_memory_rss")
+    );
+}
+
+/// A cluster warns about the flags, and keeps its data through the loss of all nodes.
+#[test]
+fn a_cluster_stays_durable() {
+    let logs = TempDir::new();
+    let log = logs.path().join("log");
+    let mut cluster =
+        Cluster::start(&[&OFF[..], &["--logfile", &log.display().to_string()]].concat());
+    expect(&mut cluster.nodes[0].client(), &[("SET key durable", "OK")]);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::restart);
+    expect(&mut cluster.nodes[1].client(), &[("GET key", "durable")]);
+    assert!(contains(&log, "this node stays durable"));
+}

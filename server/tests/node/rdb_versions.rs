@@ -1,0 +1,173 @@
+//! RDB files of Redis 8 and Valkey 9, and the odd files that Redis loads.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+
+use crate::harness::{Client, Node, TempDir, refusal, said, steadfast, wait_for};
+use crate::rdb_saves::{directory_with, expect};
+use crate::reference::Redis;
+
+/// The commands that have made `tests/redis-8.8/all.rdb`, which also has an array `array`, and what they result in.
+const REDIS_WRITES: [&str; 10] = [
+    "XADD stream 1-1 f v",
+    "XADD stream 1-2 f v",
+    "XADD stream 1-3 f v",
+    "XGROUP CREATE stream group 0",
+    "XREADGROUP GROUP group worker STREAMS stream >",
+    "XNACK stream group FAIL IDS 1 1-3",
+    "XADD once IDMP producer id * f v",
+    "HSET hash a 1 b 2",
+    "HPEXPIREAT hash 4102444800000 FIELDS 1 a",
+    "SET text hello PXAT 4102444800000",
+];
+const REDIS_READS: [(&str, &str); 5] = [
+    ("XRANGE stream 1-3 +", "[[1-3 [f v]]]"),
+    ("XPENDING stream group", "[3 1-1 1-3 [[worker 2]]]"),
+    ("XLEN once", "1"),
+    ("HPEXPIRETIME hash FIELDS 2 a b", "[4102444800000 -1]"),
+    ("PEXPIRETIME text", "4102444800000"),
+];
+/// The commands that have made `tests/valkey-9.1/all.rdb`, and what they result in.
+const VALKEY_WRITES: [&str; 4] = [
+    "HSET hash a 1 b 2",
+    "HPEXPIREAT hash 4102444800000 FIELDS 1 a",
+    "XADD stream 1-1 f v",
+    "SET text hello",
+];
+const VALKEY_READS: [(&str, &str); 4] = [
+    ("HMGET hash a b", "[1 2]"),
+    ("HPEXPIRETIME hash FIELDS 2 a b", "[4102444800000 -1]"),
+    ("XLEN stream", "1"),
+    ("GET text", "hello"),
+];
+
+fn fixture(release: &str) -> TempDir {
+    directory_with(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(release).join("all.rdb"),
+    )
+}
+
+/// A directory with a `dump.rdb` of these parts, followed by the end mark, no checksum, and `trailer`.
+fn crafted(parts: &[&[u8]], trailer: &[u8]) -> TempDir {
+    let dir = TempDir::new();
+    let file = [&parts.concat(), &b"\xff\0\0\0\0\0\0\0\0"[..], trailer].concat();
+    fs::write(dir.path().join("dump.rdb"), file).expect("the directory is writable");
+    dir
+}
+
+fn refusal_in(dir: &TempDir) -> String {
+    let port = crate::harness::free_port().to_string();
+    refusal(&["server", "--port", &port, "--dir", &dir.path().display().to_string()])
+}
+
+/// A file of Redis 8.8 is loaded. Its array is named, and left out only on request.
+#[test]
+fn a_file_of_redis_8_is_loaded() {
+    let dir = fixture("redis-8.8");
+    let refused = refusal_in(&dir);
+    assert!(refused.contains("the type array") && !refused.contains("damaged"), "{refused}");
+    expect(&mut Node::start(dir.path(), &["--import-redis", "supported"]).client(), &REDIS_READS);
+}
+
+/// A file of Valkey 9 is loaded, also as the base of an append-only file.
+#[test]
+fn a_file_of_valkey_9_is_loaded() {
+    for name in ["dump.rdb", "appendonly.aof"] {
+        let dir = fixture("valkey-9.1");
+        fs::rename(dir.path().join("dump.rdb"), dir.path().join(name)).expect("the file exists");
+        expect(&mut Node::start(dir.path(), &[]).client(), &VALKEY_READS);
+    }
+}
+
+/// A type of a later release is named with its key, and the file is not called damaged.
+#[test]
+fn an_unknown_type_is_named() {
+    for (head, kind, expected) in
+        [(b"REDIS0019", 99, "type 99 of Redis's RDB version 19"), (b"VALKEY081", 23, "a path hash")]
+    {
+        let refused = refusal_in(&crafted(&[head, &[kind], b"\x05mykey"], b""));
+        assert!(
+            refused.contains(expected) && refused.contains("mykey") && !refused.contains("damaged"),
+            "{refused}"
+        );
+    }
+}
+
+/// Empty and expired keys, metadata of modules, rare encodings of hashes, and bytes after the end do not stop a start.
+#[test]
+fn what_redis_loads_is_loaded() {
+    let parts: [&[u8]; 9] = [
+        b"REDIS0015",
+        b"\xf7\x81\0\0\0\0\0\0\x04\x03\x02\x01\x05\x01x\0", // data of a module
+        b"\xf2\x07\x02\x01a\x01b",                          // the template 7, with two fields
+        b"\x20\x08template\x07\x011\xc0\x02",
+        b"\xfc\0\xd8\xc3\x2c\xbb\x03\0\0\xf3\x01meta\x02\x05\0\0\x04text\x01v", // a deadline, then metadata of the key
+        b"\xfc\x01\0\0\0\0\0\0\0\0\x07expired\x01v",
+        b"\xfc\x01\0\0\0\0\0\0\0\x02\x05empty\0", // its deadline is not the next key's
+        b"\x16\x09candidate\x01\x81\0\0\x03\xbb\x2c\xc3\xd8\0\x01f\x01v",
+        b"\x10\x06empty2\x07\x07\0\0\0\0\0\xff",
+    ];
+    let dir = crafted(&parts, b"0123456789");
+    let node = Node::start(dir.path(), &[]);
+    expect(
+        &mut node.client(),
+        &[
+            ("DBSIZE", "3"),
+            ("HGETALL template", "[a 1 b 2]"),
+            ("PEXPIRETIME text", "4102444800000"),
+            ("HPEXPIRETIME candidate FIELDS 1 f", "[4102444800000]"),
+        ],
+    );
+    assert_eq!(node.info("rdb_last_load_keys_expired").as_deref(), Some("1"));
+}
+
+fn write_all(client: &mut Client, writes: &[&str]) {
+    for write in writes {
+        let reply = said(client, write);
+        assert!(!reply.starts_with('-'), "{write}: {reply}");
+    }
+}
+
+/// A running Redis 8 or Valkey 9 is copied, including the payloads of RESTORE commands that it replicates afterwards.
+#[test]
+#[ignore = "needs a real Redis"]
+fn running_servers_are_copied() {
+    let copy_by_restore = "for _, key in ipairs(redis.call('KEYS', '*')) do \
+        redis.call('RESTORE', 'copy:' .. key, 0, redis.call('DUMP', key)) end return redis.call('SET', 'done', 1)";
+    for (variable, writes, reads) in [
+        ("STEADFAST_REDIS_8_8", &REDIS_WRITES[..], &REDIS_READS[..]),
+        ("STEADFAST_VALKEY_9_1", &VALKEY_WRITES, &VALKEY_READS),
+    ] {
+        let (source_dir, dir) = (TempDir::new(), TempDir::new());
+        let source = Redis::start(variable, &source_dir, &["--repl-diskless-sync-delay", "0"]);
+        let node = Node::start(dir.path(), &[]);
+        let (mut from, mut to) = (source.client(), node.client());
+        write_all(&mut from, writes);
+        let address = format!("127.0.0.1:{}", source.port);
+        let tool = steadfast(&["import", "--from", &address, "--port", &node.port.to_string()])
+            .stderr(Stdio::piped())
+            .spawn();
+        let mut tool = tool.expect("the tool runs");
+        let mut wait_for_key = |key: &str| {
+            wait_for(key, || {
+                assert!(
+                    tool.try_wait().expect("it is our child").is_none(),
+                    "{variable}: the import has failed"
+                );
+                (said(&mut to, &format!("EXISTS {key}")) == "1").then_some(())
+            });
+        };
+        wait_for_key("text");
+        from.call(&["EVAL", copy_by_restore, "0"]).expect("the source serves");
+        wait_for_key("done");
+        let interrupted =
+            std::process::Command::new("kill").args(["-INT", &tool.id().to_string()]).status();
+        assert!(interrupted.is_ok_and(|status| status.success()));
+        let output = tool.wait_with_output().expect("the tool ends");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        expect(&mut to, reads);
+        expect(&mut to, &[("HPEXPIRETIME copy:hash FIELDS 1 a", "[4102444800000]")]);
+        assert_eq!(said(&mut to, "DBSIZE"), said(&mut from, "DBSIZE"));
+    }
+}
