@@ -34,7 +34,7 @@ use crate::script::ScriptEngine;
 use crate::script_monitor::ScriptMonitor;
 use crate::scripts::ScriptSha;
 use crate::settings::Settings;
-use crate::stamp::UnixMillis;
+use crate::stamp::{Now, UnixMillis, WallOffset};
 use crate::work::Work;
 use charges::Arguments;
 pub(crate) use charges::temporary_bytes;
@@ -95,6 +95,7 @@ pub struct View<'a> {
     keyspace: &'a Keyspace,
     db: usize,
     now: UnixMillis,
+    wall_offset: WallOffset,
     clock: UnixMillis,
     seed: u64,
     /// Whether an entry is being applied: what this replica alone knows must not be seen then.
@@ -105,16 +106,26 @@ impl<'a> View<'a> {
     pub(crate) const fn new(
         keyspace: &'a Keyspace,
         db: usize,
-        now: UnixMillis,
+        Now { time: now, wall_offset }: Now,
         clock: UnixMillis,
         seed: u64,
     ) -> Self {
-        Self { keyspace, db, now, clock, seed, is_applying: false }
+        Self { keyspace, db, now, wall_offset, clock, seed, is_applying: false }
     }
 
     /// Log time: the stamp of the entry being applied, or of the last one applied.
     pub const fn now(&self) -> UnixMillis {
         self.now
+    }
+
+    /// [`Self::now`] with the offset that converts it to wall time.
+    pub const fn present(&self) -> Now {
+        Now { time: self.now, wall_offset: self.wall_offset }
+    }
+
+    /// Wall time minus log time.
+    pub const fn wall_offset(&self) -> WallOffset {
+        self.wall_offset
     }
 
     /// Log time as the node that reads knows it, which may be ahead of the log; the entry's stamp in apply.
@@ -366,6 +377,7 @@ pub struct Txn<'a> {
     keyspace: &'a mut Keyspace,
     db: usize,
     now: UnixMillis,
+    wall_offset: WallOffset,
     seed: u64,
     caller: Subscriber,
     /// On whose behalf scripts call commands.
@@ -399,7 +411,7 @@ impl<'a> Txn<'a> {
     pub(crate) fn new(
         keyspace: &'a mut Keyspace,
         db: usize,
-        now: UnixMillis,
+        Now { time: now, wall_offset }: Now,
         (seed, caller, by): (u64, Subscriber, Option<By<'a>>),
         engine: &'a mut dyn ScriptEngine,
         (monitor, command): (&'a mut dyn ScriptMonitor, &'a [&'a [u8]]),
@@ -409,6 +421,7 @@ impl<'a> Txn<'a> {
             keyspace,
             db,
             now,
+            wall_offset,
             seed,
             caller,
             by,
@@ -424,11 +437,16 @@ impl<'a> Txn<'a> {
     /// The same state, read-only.
     pub const fn view(&self) -> View<'_> {
         let seed = self.seed.wrapping_add(self.script.calls);
-        let view = View::new(self.keyspace, self.db, self.now, self.now, seed);
+        let view = View::new(self.keyspace, self.db, self.present(), self.now, seed);
         match self.local_clock {
             None => View { is_applying: true, ..view },
             Some(clock) => View { clock, ..view },
         }
+    }
+
+    /// [`Self::now`] with the offset that converts it to wall time.
+    pub const fn present(&self) -> Now {
+        Now { time: self.now, wall_offset: self.wall_offset }
     }
 
     /// Stamp time of the entry being applied.

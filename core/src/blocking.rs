@@ -203,8 +203,8 @@ impl StateMachine {
     }
 
     fn type_at(&self, db: usize, key: &[u8]) -> Option<TypeName> {
-        let (now, seed) = (self.stamp.time, 0);
-        View::new(&self.keyspace, db, now, now, seed).facts(key).map(|facts| facts.type_name)
+        let (now, seed) = (self.stamp.now(), 0);
+        View::new(&self.keyspace, db, now, now.time, seed).facts(key).map(|facts| facts.type_name)
     }
 
     /// Whether a waiter waits for a key of type `kind`, or must be retried whenever one of its keys changes or disappears.

@@ -234,6 +234,14 @@ pub enum Canary {
     LeaderTrustsItsClock,
     /// Log time follows a jump of the leader's wall clock at once.
     ClockFollowsJumps,
+    /// Keys expire by wall time, so a step forward shortens their TTLs.
+    KeysExpireByWallTime,
+    /// Wall time steps to the leader's clock, whatever the other clocks say.
+    MinorityStepsWallTime,
+    /// Wall time never steps.
+    WallTimeNeverSteps,
+    /// After all nodes were down, the new leader counts the downtime by its own clock alone.
+    DowntimeByOwnClock,
     /// What was heard last of log time counts, as if it had had no way.
     LateWordsCount,
     /// A node that was stopped believes what waited in its buffers.

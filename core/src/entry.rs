@@ -2,7 +2,7 @@
 //! Frozen once shipped (rule 11 of CONTRIBUTING.md). All integers are little-endian.
 //!
 //! ```text
-//! entry    = version u8 (1) · time u64 · seed u64 · op*
+//! entry    = version u8 (1) · time u64 · seed u64 · wall offset i64 · op*
 //! op       = length u32 (of what follows) · kind u8 · body
 //!   1 bootstrap  cluster id u128 · hash key u64 u64 · (setting u8 · value u64)* · [255 u8 · users]
 //!   2 register   node u64 · incarnation u64 · announced client address (UTF-8 `host:port`, may be empty)
@@ -32,7 +32,7 @@ use core::fmt;
 use crate::access::DATABASES;
 use crate::commands::Renamed;
 use crate::settings::Settings;
-use crate::stamp::{Stamp, UnixMillis};
+use crate::stamp::{Stamp, UnixMillis, WallOffset};
 
 pub use requests::{push_transaction, push_transaction_from, raise_latest};
 
@@ -42,7 +42,7 @@ pub const ENTRY_VERSION: u8 = 1;
 /// Stands for the client where a node has something of its own to say: no client has this number. It is not refused for want of memory.
 pub const NODE_ITSELF: u64 = 0;
 
-const HEADER_BYTES: usize = 17;
+const HEADER_BYTES: usize = 25;
 const PARCEL_HEADER_BYTES: usize = 26;
 /// Stands where the number of a setting would.
 const USERS_FOLLOW: u8 = 255;
@@ -491,6 +491,7 @@ pub fn encode_entry<'a>(
     entry.push(ENTRY_VERSION);
     entry.extend_from_slice(&stamp.time.0.to_le_bytes());
     entry.extend_from_slice(&stamp.seed.to_le_bytes());
+    entry.extend_from_slice(&stamp.wall_offset.0.to_le_bytes());
     for op in ops {
         entry.extend_from_slice(op);
     }
@@ -743,8 +744,8 @@ pub fn decode_entry(payload: &[u8]) -> Result<(Stamp, OpIter<'_>), EntryError> {
     if version != ENTRY_VERSION {
         return Err(EntryError::UnknownVersion(version));
     }
-    let stamp = Stamp { time: UnixMillis(rest.u64()?), seed: rest.u64()? };
-    Ok((stamp, OpIter { rest }))
+    let (time, seed) = (UnixMillis(rest.u64()?), rest.u64()?);
+    Ok((Stamp { time, seed, wall_offset: WallOffset(rest.u64()? as i64) }, OpIter { rest }))
 }
 
 /// One encoded operation, its length included, and nothing after it.

@@ -164,6 +164,7 @@ impl StateMachine {
         let mut put = |number: u128| facts.extend_from_slice(&number.to_le_bytes());
         put(u128::from(self.stamp.time.0));
         put(u128::from(self.stamp.seed));
+        put(u128::from(self.stamp.wall_offset.0 as u64));
         put(self.cluster_id);
         put(u128::from(self.level));
         put(u128::from(self.keyspace.revision));

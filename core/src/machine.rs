@@ -280,10 +280,11 @@ impl StateMachine {
         }
         // Time never runs back, and never reaches the number that stands for "no deadline".
         let time = stamp.time.max(self.stamp.time).min(UnixMillis(NEVER - 1));
-        self.stamp = Stamp { time, seed: stamp.seed };
+        self.stamp = Stamp { time, ..stamp };
         self.keyspace.accesses.tell_time(time.0);
         let expired_max = self.keyspace.notifiable_keys().clamp(1, EXPIRED_PER_ENTRY_MAX);
-        let expired = self.keyspace.expire_due(self.stamp.time.0, expired_max);
+        let due = if is_planted(Canary::KeysExpireByWallTime) { stamp.wall_ms() } else { time.0 };
+        let expired = self.keyspace.expire_due(due, expired_max);
         self.statistics.expired_keys += expired as u64;
         let left = expired_max - expired;
         let ended = self.keyspace.end_due_fields(self.stamp.time.0, left);
@@ -518,7 +519,7 @@ impl StateMachine {
     pub(crate) fn view(&self, db: usize, clock: UnixMillis, seed: u64) -> View<'_> {
         self.keyspace.overdue.set(0);
         self.keyspace.accesses.tell_time(clock.0);
-        View::new(&self.keyspace, db.min(DATABASES - 1), self.stamp.time, clock, seed)
+        View::new(&self.keyspace, db.min(DATABASES - 1), self.stamp.now(), clock, seed)
     }
 
     pub(crate) fn overdue(&self) -> Option<UnixMillis> {

@@ -157,10 +157,11 @@ marks! {
     ReadWhileRestoring Rare "read-while-restoring" "A read was answered out of the old state while the one to replace it was being read.";
 
     // Log time.
-    JumpClamped Common "jump-clamped" "A leader's wall clock was a second off log time or more, which followed slowly.";
+    JumpClamped Common "jump-clamped" "A leader's wall clock was a second off log time or more, which did not follow.";
+    WallTimeStepped Common "wall-time-stepped" "The clocks of a majority agreed on another wall time, and the leader logged the new offset.";
     OldWordsDropped Common "old-words-dropped" "A node that had been stopped did not believe what it heard first.";
     VotersBelieved Rare "voters-believed" "A node that had been stopped believed the voters that answered it.";
-    LedByOwnClock Common "led-by-own-clock" "A leader whose log has stamps had heard nothing of log time, and went on from its own wall clock.";
+    LedByOwnClock Common "led-by-own-clock" "A leader whose log has stamps had heard nothing of log time, and went on from the wall clocks of a majority.";
     StampHeldBack Common "stamp-held-back" "A new leader's time was behind the last stamp of its log.";
     LogTimeBehind Common "log-time-behind" "A node's estimate of log time was later than its leader can be, and went back.";
     WallWithinBounds Common "wall-within-bounds" "A new leader's wall clock counted where words about log time left room.";

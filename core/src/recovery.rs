@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use crate::commands::resolve;
 use crate::entry::{Body, Call, Request};
 use crate::machine::{Sink, StateMachine};
-use crate::stamp::UnixMillis;
+use crate::stamp::Stamp;
 
 impl StateMachine {
     /// Accounts for a request that [`Sink::skips`] leaves out. Later `WATCH` preconditions and `FENCED` commands in the log name
@@ -27,12 +27,12 @@ impl StateMachine {
     /// Turns this state into the first state of a new cluster. Keys, scripts, functions, users and settings stay. The old members go,
     /// with their blocked clients, subscriptions, partly received requests and memory limits.
     ///
-    /// `newest_stamp` is the latest log time that the old cluster is known to have reached, including in entries that were not applied
-    /// here. Log time and fencing tokens continue after it.
+    /// `newest_stamp` is the latest stamp of the old cluster that is known, including in entries that were not applied here. Log time and
+    /// fencing tokens continue after it. Its wall offset is kept too: an older one would count a later step of the clocks as downtime.
     pub fn move_to_new_cluster(
         &mut self,
         cluster_id: u128,
-        newest_stamp: UnixMillis,
+        newest_stamp: Stamp,
         sink: &mut dyn Sink,
     ) {
         for node in core::mem::take(&mut self.gateways).into_keys() {
@@ -41,7 +41,10 @@ impl StateMachine {
         }
         self.weigh_gateways();
         self.cluster_id = cluster_id;
-        self.stamp.time = self.stamp.time.max(newest_stamp).plus(1);
+        if newest_stamp.time >= self.stamp.time {
+            self.stamp = Stamp { seed: self.stamp.seed, ..newest_stamp };
+        }
+        self.stamp.time = self.stamp.time.plus(1);
         self.keyspace.begin_anew(self.stamp.time);
     }
 }

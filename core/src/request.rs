@@ -287,7 +287,7 @@ impl StateMachine {
     ) -> Result<Result<Blocking>, Aborted> {
         let Run { by, spec, db, seed, source } = run;
         let caller = Subscriber { node: source.node, client: source.client };
-        let (mut outcome, now) = (None, self.stamp.time);
+        let (mut outcome, now) = (None, self.stamp.now());
         let own = is_planted(Canary::SeedOfReplica).then_some(self.statistics.requests);
         let seed = seed ^ own.unwrap_or(0);
         let keyspace = &mut self.keyspace;

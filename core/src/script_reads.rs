@@ -88,9 +88,9 @@ impl StateMachine {
     #[inline]
     pub fn is_read_only_script(&self, spec: &CommandSpec, argv: &[&[u8]]) -> bool {
         let Handler::Script { is_read_only, .. } = spec.handler else { return false };
-        let now = self.stamp.time;
+        let now = self.stamp.now();
         argv.get(1)
-            .is_some_and(|name| is_read_only(&View::new(&self.keyspace, 0, now, now, 0), name))
+            .is_some_and(|name| is_read_only(&View::new(&self.keyspace, 0, now, now.time, 0), name))
     }
 
     /// Runs a read-only script against the applied state, within the budget of [`Self::limit_reads`]. The replicated state stays as it
@@ -128,7 +128,7 @@ impl StateMachine {
     ) -> Result<Reply<'static>> {
         let ScriptRead { spec, argv, clock, seed, caller, by, .. } = *read;
         let view = self.view(read.db, clock, seed);
-        let (db, now) = (view.db(), view.now());
+        let (db, now) = (view.db(), view.present());
         self.within_read_budget(earlier_bytes, |machine| {
             let keyspace = &mut machine.keyspace;
             // A panic would skip the script's own `end_script`, and the rest of a transaction would differ on this replica.

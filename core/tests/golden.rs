@@ -132,10 +132,10 @@ impl Golden {
     /// Applies an entry of one operation.
     fn entry(&mut self, op: &[u8]) -> Ear {
         let index = self.world.machine.applied_index() + 1;
-        let stamp = steadfast_core::stamp::Stamp {
-            time: UnixMillis(self.world.now),
-            seed: self.world.now.wrapping_mul(index),
-        };
+        let stamp = steadfast_core::stamp::Stamp::new(
+            UnixMillis(self.world.now),
+            self.world.now.wrapping_mul(index),
+        );
         let payload = steadfast_core::entry::encode_entry(stamp, [op]);
         let mut ear = Ear::default();
         let world = &mut self.world;

@@ -66,7 +66,7 @@ pub fn entry_decode(input: &[u8]) {
     }
     let parcel = entry::encode_parcel(1, 1, 1, Part::Whole, input);
     let register = entry::encode_register(1, 1, "");
-    let stamp = Stamp { time: UnixMillis(1_000), seed: 7 };
+    let stamp = Stamp::new(UnixMillis(1_000), 7);
     let payload = entry::encode_entry(stamp, [&register[..], &parcel[..]]);
     // Requests that can't be decoded make the whole entry so, on every replica alike, and nothing of it is applied.
     let mut machine = StateMachine::new();
@@ -163,8 +163,7 @@ pub fn examples(target: &str) -> Vec<Vec<u8>> {
         entry::encode_parcel(1, 1, 1, Part::Whole, &batch),
         entry::encode_tick(),
     ];
-    let payload =
-        entry::encode_entry(Stamp { time: UnixMillis(5), seed: 3 }, ops.iter().map(|op| &op[..]));
+    let payload = entry::encode_entry(Stamp::new(UnixMillis(5), 3), ops.iter().map(|op| &op[..]));
     match target {
         "resp_decode" => vec![
             b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\nPING \"a\\x41\" 'b'\r\n".to_vec(),

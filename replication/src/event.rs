@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use steadfast_core::stamp::Stamp;
 
 use crate::checkpoints::Checkpoint;
 pub use crate::checkpoints::{ReportKind, StateReport};
@@ -23,6 +24,15 @@ pub struct TimeWord {
     pub left_after: Option<Duration>,
 }
 
+/// A peer's wall clock at the moment at which a message left it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClockReading {
+    /// Milliseconds since the Unix epoch.
+    pub wall_ms: u64,
+    /// The receiver's own monotonic clock at some moment before the message left. None: the message may be of any age.
+    pub left_after: Option<Duration>,
+}
+
 /// What happens to a node.
 #[derive(Debug)]
 pub enum Input {
@@ -34,6 +44,13 @@ pub enum Input {
         message: RaftMessage,
         /// Log time at the sender, if it said.
         word: Option<TimeWord>,
+    },
+    /// A peer has reported its wall clock.
+    PeerClock {
+        /// The peer.
+        from: u64,
+        /// What its clock showed.
+        reading: ClockReading,
     },
     /// Ops of a peer's gateway, for the leader.
     Forwarded {
@@ -89,8 +106,8 @@ pub enum Input {
     Restored {
         /// Index of the snapshot.
         index: u64,
-        /// Time of the last stamp in it, milliseconds.
-        stamp_ms: u64,
+        /// The last stamp in it.
+        stamp: Stamp,
         /// What entries mean from there on.
         level: u32,
         /// The gateways.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_core::canary::{Canary, is_planted};
 
+use steadfast_core::stamp::{Stamp, WallOffset};
 use tokio::sync::mpsc;
 
 pub use crate::checkpoints::{Checkpoint, is_checkpoint};
@@ -81,8 +82,8 @@ pub enum Intake {
     Restored {
         /// Index of the state.
         index: u64,
-        /// Time of the last stamp in it, milliseconds.
-        stamp_ms: u64,
+        /// The last stamp in it.
+        stamp: Stamp,
         /// What entries mean from there on: the state's semantics level.
         level: u32,
         /// (node, incarnation, last parcel passed).
@@ -258,8 +259,9 @@ pub struct Status {
     repairs: AtomicU64,
     synced_index: AtomicU64,
     saving: AtomicBool,
-    /// Log time minus the local monotonic clock, in milliseconds: with it any thread can tell log time without a message.
-    log_time_offset_ms: AtomicI64,
+    /// Log time minus the local monotonic clock, in microseconds: with it any thread can tell log time without a message.
+    log_time_offset_us: AtomicI64,
+    wall_offset_ms: AtomicI64,
     sole_voter: AtomicBool,
     rejoining: AtomicBool,
     level: AtomicU32,
@@ -452,14 +454,20 @@ impl Status {
 
     /// The same for a moment at which the monotonic clock has been read.
     pub fn log_time_ms_at(&self, monotonic: Duration) -> u64 {
-        let monotonic = monotonic.as_millis() as i64;
-        monotonic.saturating_add(self.log_time_offset_ms.load(Ordering::Acquire)).max(0) as u64
+        let offset_us = self.log_time_offset_us.load(Ordering::Acquire);
+        (monotonic.as_micros() as u64).saturating_add_signed(offset_us) / 1000
     }
 
-    /// Publishes that log time is `log_time_ms` at this moment.
-    pub fn set_log_time_ms(&self, clock: &impl Clock, log_time_ms: u64) {
-        let monotonic = clock.monotonic().as_millis() as i64;
-        self.log_time_offset_ms.store(log_time_ms as i64 - monotonic, Ordering::Release);
+    /// Wall time minus log time, by the committed log.
+    pub fn wall_offset(&self) -> WallOffset {
+        WallOffset(self.wall_offset_ms.load(Ordering::Acquire))
+    }
+
+    /// Publishes that log time is `log_time_us` at the moment `monotonic`, and its offset to wall time.
+    pub fn set_time(&self, monotonic: Duration, log_time_us: u64, wall_offset: WallOffset) {
+        let offset_us = (log_time_us as i64).saturating_sub(monotonic.as_micros() as i64);
+        self.log_time_offset_us.store(offset_us, Ordering::Release);
+        self.wall_offset_ms.store(wall_offset.0, Ordering::Release);
     }
 
     /// Whether the link to a peer is up.

@@ -14,6 +14,7 @@ pub mod ports;
 pub mod roster;
 pub mod storage;
 pub mod transport;
+mod wall_clocks;
 pub mod wire;
 
 mod checkpoints;

@@ -1,9 +1,9 @@
-//! The log clock: the time in stamps. A leader anchors it once per term to its monotonic clock and lets it slew towards wall
-//! time at a bounded rate; it is never stepped and never runs backwards. Followers know it to be between two bounds, by what leaders
-//! send and how long that was on its way (the bounds of Cristian, "Probabilistic clock synchronization", 1989).
+//! The log clock: the time in stamps. A leader anchors it once per term to its monotonic clock and slews it by small amounts; it is never
+//! stepped and never runs backwards. A wall clock appears here with the cluster's wall offset already subtracted (`node/time.rs`).
+//! Followers know log time to be between two bounds, by what leaders send and how long that was on its way (the bounds of
+//! Cristian, "Probabilistic clock synchronization", 1989).
 //! Microseconds inside, milliseconds outside; integers only, so that every run of one history gives the same stamps.
 
-use std::fmt;
 use std::time::Duration;
 
 use steadfast_core::canary::{Canary, is_planted};
@@ -13,6 +13,9 @@ use crate::event::TimeWord;
 
 /// Slewing: at most one part in this many (500 ppm).
 const SLEW_DIVISOR: u64 = 2000;
+/// Log time slews towards the leader's wall clock only if they are no further apart than this. Beyond it, either that clock is wrong or
+/// the wall offset steps.
+pub(crate) const SLEWED_MAX_US: u64 = 50_000;
 /// Bounds move apart by one part in this many (2000 ppm): more than the leader's slewing and two drifting clocks can make of it, and
 /// little for the longest pause.
 const SINK_DIVISOR: u64 = 500;
@@ -22,12 +25,6 @@ const STOPPED: Duration = Duration::from_millis(500);
 
 /// What counts as a jump of the wall clock, for the marks.
 const JUMP_US: u64 = 1_000_000;
-
-/// A difference between log time and the wall clock of which a new leader speaks.
-const APART_US: u64 = 60_000_000;
-
-/// A log whose last stamp is before that was written by a machine that did not know the time yet: 2020, long before this was. It may jump.
-const PLAUSIBLE_MS: u64 = 1_577_836_800_000;
 
 /// Words say log time to the millisecond.
 const ROUNDING_US: i64 = 1000;
@@ -50,14 +47,14 @@ pub(crate) struct LogClock {
 
 /// Between which two log time is: what messages say is late by their way, and by a pause of this node if one lay between, so the
 /// highest of them is the best; and how long their way was at the most bounds it from above. Both are log time minus monotonic time,
-/// microseconds.
+/// microseconds. A peer's wall clock is estimated in the same way.
 #[derive(Debug, Clone, Copy)]
-struct Estimate {
-    low: i64,
+pub(crate) struct Estimate {
+    pub(crate) low: i64,
     /// None: it may be anything above.
-    high: Option<i64>,
+    pub(crate) high: Option<i64>,
     /// Monotonic moment at which that was so, microseconds.
-    at: u64,
+    pub(crate) at: u64,
 }
 
 impl Estimate {
@@ -70,44 +67,28 @@ impl Estimate {
         Self { low, high, at: self.at + aged * SINK_DIVISOR }
     }
 
-    /// Both together. Where they contradict each other the later word stands: log time is what its leader says, also if that
-    /// leader's machine stood still with its clocks and lets log time lag.
-    fn and(self, heard: Self) -> Self {
+    /// The bounds that a time of `time_ms` gives, which arrives now and is at most `age_max` old.
+    pub(crate) fn of(now: Duration, time_ms: u64, age_max: Option<Duration>) -> Self {
+        let at = micros(now);
+        let time_us = i64::try_from(time_ms.saturating_mul(1000)).unwrap_or(i64::MAX);
+        let low = time_us.saturating_sub(at as i64);
+        let high = age_max.map(|age| {
+            let late = i64::try_from(age.as_micros()).unwrap_or(i64::MAX);
+            low.saturating_add(late).saturating_add(ROUNDING_US)
+        });
+        Self { low, high, at }
+    }
+
+    /// Both together; none if they contradict each other.
+    pub(crate) fn and(self, heard: Self) -> Option<Self> {
         let known = self.aged(heard.at);
         let low = known.low.max(heard.low);
         let high = known.high.into_iter().chain(heard.high).min();
-        match high {
-            Some(high) if high < low => {
-                mark::reached(Mark::LogTimeBehind);
-                heard
-            }
-            _ => Self { low, high, at: known.at },
-        }
+        high.is_none_or(|high| high >= low).then_some(Self { low, high, at: known.at })
     }
 }
 
-/// Why a node does not lead: see `LogClock::lead`.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ClockJump {
-    last_stamp_ms: u64,
-    ahead: Duration,
-}
-
-impl fmt::Display for ClockJump {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let days = self.ahead.as_secs().div_ceil(24 * 3600);
-        write!(
-            f,
-            "this machine's clock is {days} days ahead of the last entry of the log (Unix time {}), and no other node says what time it is. \
-             All locks and keys that end would be over at once, for the cluster's time never goes back. Nothing was changed. Set the clock \
-             and start this node again; if the clock is right, start all nodes of the cluster once with --max-clock-jump {}",
-            self.last_stamp_ms / 1000,
-            days + 1
-        )
-    }
-}
-
-fn micros(now: Duration) -> u64 {
+pub(crate) fn micros(now: Duration) -> u64 {
     u64::try_from(now.as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -140,36 +121,31 @@ impl LogClock {
         if now < self.deaf_until {
             mark::reached(Mark::VotersBelieved);
         }
-        let at_us = micros(now);
-        let log_us = i64::try_from(word.log_time_ms.saturating_mul(1000)).unwrap_or(i64::MAX);
-        let low = log_us.saturating_sub(at_us as i64);
         // A clock that says less than it did has begun anew with its machine: it tells nothing.
         let way = word.left_after.and_then(|after| now.checked_sub(after));
         let at_once = is_planted(Canary::LateWordsCount).then_some(Duration::ZERO);
         let way = at_once.or(way);
-        let high = word.slack.zip(way).map(|(slack, way)| {
-            let late = i64::try_from((slack + way).as_micros()).unwrap_or(i64::MAX);
-            low.saturating_add(late).saturating_add(ROUNDING_US)
-        });
-        let heard = Estimate { low, high, at: at_us };
+        let heard = Estimate::of(
+            now,
+            word.log_time_ms,
+            word.slack.zip(way).map(|(slack, way)| slack + way),
+        );
         let known = self.estimate.filter(|_| !is_planted(Canary::LateWordsCount));
-        self.estimate = Some(known.map_or(heard, |known| known.and(heard)));
+        let both = known.and_then(|known| known.and(heard));
+        if known.is_some() && both.is_none() {
+            mark::reached(Mark::LogTimeBehind);
+        }
+        // Where they contradict each other the later word stands: log time is what its leader says, also if that leader's machine
+        // stood still with its clocks and lets log time lag.
+        self.estimate = Some(both.unwrap_or(heard));
     }
 
-    /// Begins a term as leader; nothing happens while one is under way. The own wall clock counts where nobody knows better: anywhere if
-    /// nobody has heard log time since its start, else between the bounds of what was heard.
-    ///
-    /// # Errors
-    /// Nobody knows better, and the wall clock is ahead of the log's last stamp by more than `jump_max`. Log time never goes back, so a
-    /// wrong clock, believed once, would stay. Nothing was changed.
-    pub(crate) fn lead(
-        &mut self,
-        now: Duration,
-        wall_ms: u64,
-        jump_max: Duration,
-    ) -> Result<(), ClockJump> {
+    /// Begins a term as leader; nothing happens while one is under way. The own wall clock, `wall_us`, counts between the bounds of what
+    /// was heard. If no voter has heard log time since its start, all were down, and log time goes on from `majority_us`, the time that
+    /// the wall clocks of a majority have reached.
+    pub(crate) fn lead(&mut self, now: Duration, wall_us: u64, majority_us: u64) {
         if self.leading.is_some() {
-            return Ok(());
+            return;
         }
         let own_clock =
             is_planted(Canary::LeaderTrustsItsClock) || is_planted(Canary::ClockStepsBack);
@@ -177,19 +153,15 @@ impl LogClock {
         if known.is_none() && self.last_stamp_ms > 0 {
             mark::reached(Mark::LedByOwnClock);
         }
-        let ahead = Duration::from_millis(wall_ms.saturating_sub(self.last_stamp_ms));
-        if known.is_none() && self.last_stamp_ms >= PLAUSIBLE_MS && ahead > jump_max {
-            return Err(ClockJump { last_stamp_ms: self.last_stamp_ms, ahead });
-        }
         let now_us = micros(now);
-        let wall_us = wall_ms.saturating_mul(1000);
-        let begin_us = known.map_or(wall_us, |known| {
+        let begin_us = known.map_or(if own_clock { wall_us } else { majority_us }, |known| {
             let at = |offset: i64| now_us.saturating_add_signed(offset);
             let (low, high) = (at(known.low), known.aged(now_us).high.map(at));
             if wall_us > low && high.is_some_and(|high| high > low) {
                 mark::reached(Mark::WallWithinBounds);
             }
-            // Without an upper bound the lower one stands: who knows how far ahead the wall clock is?
+            // Without an upper bound the lower one stands: who knows how far ahead the wall clock is? So it does if the clock is wrong.
+            let high = high.filter(|high| wall_us <= high.saturating_add(SLEWED_MAX_US));
             high.map_or(low, |high| wall_us.clamp(low, high.max(low)))
         });
         let last = if is_planted(Canary::ClockStepsBack) { 0 } else { self.last_stamp_ms };
@@ -197,16 +169,7 @@ impl LogClock {
             mark::reached(Mark::StampHeldBack);
         }
         let begin_us = begin_us.max(last.saturating_mul(1000));
-        if begin_us.abs_diff(wall_us) > APART_US {
-            let apart = Duration::from_micros(begin_us.abs_diff(wall_us)).as_secs();
-            let way = if begin_us > wall_us { "ahead of" } else { "behind" };
-            tracing::warn!(
-                "the cluster's time is {apart} s {way} this machine's clock, and nears it by 1.8 s an hour. Ends of keys that are given as \
-                 dates (EXPIREAT) come by the cluster's time; those given as seconds are not concerned. Check the clocks of all nodes (NTP)"
-            );
-        }
         self.leading = Some((begin_us, now_us));
-        Ok(())
     }
 
     /// Ends it; what the leader knew stays as the estimate.
@@ -217,27 +180,28 @@ impl LogClock {
         }
     }
 
+    /// Moves a leader's log time towards its wall clock, by as much as the time since the last call allows.
+    pub(crate) fn slew(&mut self, now: Duration, wall_us: u64) {
+        let Some((log_us, at_us)) = &mut self.leading else { return };
+        let elapsed = micros(now).saturating_sub(*at_us);
+        let slewing = self.unslewed_us + elapsed;
+        self.unslewed_us = slewing % SLEW_DIVISOR;
+        let raw = log_us.saturating_add(elapsed);
+        let apart = wall_us.abs_diff(raw);
+        if apart >= JUMP_US {
+            mark::reached(Mark::JumpClamped);
+        }
+        let by = if apart <= SLEWED_MAX_US { apart.min(slewing / SLEW_DIVISOR) } else { 0 };
+        let by = if is_planted(Canary::ClockFollowsJumps) { apart } else { by };
+        *log_us = if wall_us > raw { raw + by } else { raw - by };
+        *at_us += elapsed;
+    }
+
     /// The stamp of an entry that the leader proposes now, milliseconds.
-    pub(crate) fn stamp(&mut self, now: Duration, wall_ms: u64) -> u64 {
-        if let Some((log_us, at_us)) = &mut self.leading {
-            let elapsed = micros(now).saturating_sub(*at_us);
-            let slewing = self.unslewed_us + elapsed;
-            let clamped = !is_planted(Canary::ClockFollowsJumps);
-            let slew_max = if clamped { slewing / SLEW_DIVISOR } else { u64::MAX };
-            self.unslewed_us = slewing % SLEW_DIVISOR;
-            let target = wall_ms.saturating_mul(1000);
-            let raw = *log_us + elapsed;
-            if target.abs_diff(raw) >= JUMP_US {
-                mark::reached(Mark::JumpClamped);
-            }
-            *log_us = if target > raw {
-                raw + (target - raw).min(slew_max)
-            } else {
-                raw - (raw - target).min(slew_max)
-            };
-            *at_us += elapsed;
+    pub(crate) fn stamp(&mut self, now: Duration) -> u64 {
+        if let Some(log_ms) = self.leading_ms(now) {
             let last = if is_planted(Canary::ClockStepsBack) { 0 } else { self.last_stamp_ms };
-            self.last_stamp_ms = last.max(*log_us / 1000);
+            self.last_stamp_ms = last.max(log_ms);
         }
         self.last_stamp_ms
     }
@@ -255,15 +219,19 @@ impl LogClock {
             let slack = known.aged(micros(now)).high.map(|high| {
                 Duration::from_micros(u64::try_from(high.saturating_sub(known.low)).unwrap_or(0))
             });
-            Some(TimeWord { log_time_ms: self.estimated_ms(now)?, slack, left_after: None })
+            Some(TimeWord { log_time_ms: self.estimated_us(now)? / 1000, slack, left_after: None })
         };
         self.leaders_word(now).or_else(heard)
     }
 
-    /// Log time as far as this node can tell, milliseconds.
-    pub(crate) fn now_ms(&self, now: Duration) -> u64 {
-        let known = self.leading_ms(now).or_else(|| self.estimated_ms(now));
-        known.unwrap_or(0).max(self.last_stamp_ms)
+    /// Log time as far as this node can tell, microseconds.
+    pub(crate) fn now_us(&self, now: Duration) -> u64 {
+        let known = self.leading_us(now).or_else(|| self.estimated_us(now));
+        known.unwrap_or(0).max(self.last_stamp_ms.saturating_mul(1000))
+    }
+
+    fn now_ms(&self, now: Duration) -> u64 {
+        (self.now_us(now) / 1000).max(self.last_stamp_ms)
     }
 
     /// For how long no stamp was written, by log time.
@@ -271,13 +239,17 @@ impl LogClock {
         self.now_ms(now) - self.last_stamp_ms
     }
 
-    fn leading_ms(&self, now: Duration) -> Option<u64> {
+    fn leading_us(&self, now: Duration) -> Option<u64> {
         let (log_us, at_us) = self.leading?;
-        Some((log_us + micros(now).saturating_sub(at_us)) / 1000)
+        Some(log_us.saturating_add(micros(now).saturating_sub(at_us)))
     }
 
-    fn estimated_ms(&self, now: Duration) -> Option<u64> {
-        Some(micros(now).saturating_add_signed(self.estimate?.low) / 1000)
+    fn leading_ms(&self, now: Duration) -> Option<u64> {
+        Some(self.leading_us(now)? / 1000)
+    }
+
+    fn estimated_us(&self, now: Duration) -> Option<u64> {
+        Some(micros(now).saturating_add_signed(self.estimate?.low))
     }
 }
 
@@ -300,56 +272,46 @@ mod tests {
     }
 
     fn lead(clock: &mut LogClock, now: Duration, wall_ms: u64) {
-        clock.lead(now, wall_ms, Duration::MAX).expect("any jump will do");
+        clock.lead(now, wall_ms * 1000, wall_ms * 1000);
     }
 
-    /// A clock that is far ahead when all nodes start is not believed: its time would stay. A node that others tell the time leads.
+    /// After all nodes were down, log time goes on from the majority's clocks, however long that was.
     #[test]
-    fn a_wall_clock_far_ahead_needs_an_operator() {
-        const LAST_MS: u64 = PLAUSIBLE_MS + 7;
+    fn downtime_counts_by_the_majority() {
         let mut clock = LogClock::default();
-        clock.saw_stamp(LAST_MS);
-        let day = Duration::from_secs(24 * 3600);
-        let wall_ms = LAST_MS + 3 * 24 * 3600 * 1000;
-        let jump = clock.lead(at(50), wall_ms, 2 * day).expect_err("three days are too many");
-        assert!(jump.to_string().contains("--max-clock-jump 4"), "{jump}");
-        assert_eq!((clock.leading_ms(at(50)), clock.stamp(at(50), wall_ms)), (None, LAST_MS));
-        assert_eq!(clock.lead(at(50), wall_ms, 4 * day), Ok(()), "it was told to");
-        assert_eq!(clock.leading_ms(at(50)), Some(wall_ms));
-        let mut clock = LogClock::default();
-        clock.saw_stamp(LAST_MS);
-        clock.believe(at(40), word(LAST_MS + 1000));
-        assert_eq!(clock.lead(at(50), wall_ms, 2 * day), Ok(()));
-        assert_eq!(clock.leading_ms(at(50)), Some(LAST_MS + 1010));
-        assert_eq!(LogClock::default().lead(at(50), wall_ms, day), Ok(()), "the first start");
-        let mut clock = LogClock::default();
-        clock.saw_stamp(60_000);
-        assert_eq!(clock.lead(at(50), wall_ms, day), Ok(()), "it did not know the time then");
+        clock.saw_stamp(5_000);
+        clock.lead(at(50), u64::MAX / 4, 900_000_000_000_000);
+        assert_eq!(clock.stamp(at(50)), 900_000_000_000);
     }
 
     fn told(clock: &LogClock, now: Duration) -> Option<u64> {
         clock.word(now).map(|word| word.log_time_ms)
     }
 
-    /// A wall clock that jumps an hour, either way, moves stamps by the slewing rate and no more.
+    /// A small error is slewed away. A wall clock that jumps an hour, either way, does not move stamps at all.
     #[test]
-    fn wall_jumps_are_slewed() {
+    fn only_small_errors_are_slewed() {
         let mut clock = LogClock::default();
-        lead(&mut clock, at(0), 1_000_000);
-        assert_eq!(clock.stamp(at(0), 1_000_000), 1_000_000);
-        assert_eq!(clock.stamp(at(10_000), 1_000_000 + 3_600_000), 1_010_005);
-        assert_eq!(clock.stamp(at(20_000), 0), 1_020_000);
+        lead(&mut clock, at(0), 5_000_000);
+        let mut stamp = |ms, wall_ms: u64| {
+            clock.slew(at(ms), wall_ms * 1000);
+            clock.stamp(at(ms))
+        };
+        assert_eq!(stamp(10_000, 5_010_000 + 3_600_000), 5_010_000);
+        assert_eq!(stamp(20_000, 5_020_000 - 3_600_000), 5_020_000);
+        assert_eq!(stamp(30_000, 5_030_040), 5_030_005);
+        assert_eq!(stamp(40_000, 5_040_003), 5_040_003);
     }
 
-    /// A busy leader stamps many times a millisecond, and slews all the same.
+    /// Many short steps slew as far as one long step.
     #[test]
-    fn many_stamps_slew_as_far_as_few() {
+    fn many_steps_slew_as_far_as_few() {
         let mut clock = LogClock::default();
         lead(&mut clock, at(0), 1_000_000);
         for step in 1..=50_000_u64 {
-            clock.stamp(Duration::from_micros(step * 200), 2_000_000);
+            clock.slew(Duration::from_micros(step * 200), 1_000_040_000 + step * 200);
         }
-        assert_eq!(clock.stamp(at(10_000), 2_000_000), 1_010_005);
+        assert_eq!(clock.stamp(at(10_000)), 1_010_005);
     }
 
     /// Stamps never run backwards, also when a leader with a slow clock takes over.
@@ -358,8 +320,8 @@ mod tests {
         let mut clock = LogClock::default();
         clock.saw_stamp(5_000_000);
         lead(&mut clock, at(50), 1_000);
-        assert_eq!(clock.stamp(at(50), 1_000), 5_000_000);
-        assert_eq!(clock.stamp(at(60), 1_000), 5_000_009, "it goes on by the monotonic clock");
+        assert_eq!(clock.stamp(at(50)), 5_000_000);
+        assert_eq!(clock.stamp(at(60)), 5_000_010, "it goes on by the monotonic clock");
     }
 
     /// A follower goes on from what the leader said, not from its own wall clock.
@@ -369,7 +331,7 @@ mod tests {
         clock.hear(at(100), word(7_000));
         assert_eq!(clock.now_ms(at(350)), 7_250);
         lead(&mut clock, at(400), 99_000_000);
-        assert_eq!(clock.stamp(at(400), 99_000_000), 7_300);
+        assert_eq!(clock.stamp(at(400)), 7_300);
     }
 
     /// A node that was paused reads first what was said long ago: that is not log time now.
@@ -459,7 +421,8 @@ mod tests {
         };
         assert_eq!(led(7_350), Some(7_350), "it may well be right");
         assert_eq!(led(6_000), Some(7_100), "log time is later");
-        assert_eq!(led(99_000_000), Some(8_301), "log time is earlier");
+        assert_eq!(led(8_320), Some(8_301), "log time is earlier");
+        assert_eq!(led(99_000_000), Some(7_100), "the clock is wrong");
     }
 
     /// Of all words the best bounds stand, and move apart as clocks drift.

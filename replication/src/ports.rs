@@ -12,8 +12,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub trait Clock: Clone + Send + 'static {
     /// Time since an arbitrary origin, never running backwards.
     fn monotonic(&self) -> Duration;
-    /// Wall-clock milliseconds since the Unix epoch. May jump; used only to anchor log time.
-    fn wall_ms(&self) -> u64;
+    /// Wall-clock microseconds since the Unix epoch. May jump.
+    fn wall_us(&self) -> u64;
+    /// Wall-clock milliseconds since the Unix epoch. May jump.
+    fn wall_ms(&self) -> u64 {
+        self.wall_us() / 1000
+    }
 }
 
 /// TCP, or what runs on it. Where streams are secured, an error of the kind `PermissionDenied`, also of a read, says that the other end is

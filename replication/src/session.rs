@@ -7,6 +7,7 @@ use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::entry::{self, Op};
 use steadfast_core::machine::FIRST_LEVEL;
 use steadfast_core::mark::{self, Mark};
+use steadfast_core::stamp::{Stamp, WallOffset};
 
 /// What the log holds of a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,19 +29,25 @@ pub(crate) struct Sessions {
     bootstrapped: bool,
     /// What entries mean from here on.
     level: u32,
+    /// The offset in the last stamp. A leader changes it for the stamps that follow.
+    pub(crate) wall_offset: WallOffset,
     /// Whether they began with a snapshot.
     from_snapshot: bool,
 }
 
 impl Sessions {
-    /// What a restored state says: its semantics level, and (node, incarnation, last parcel).
-    pub(crate) fn restored(level: u32, gateways: &[(u64, u64, u64)]) -> Self {
+    /// What a restored state says: its semantics level, its wall offset, and (node, incarnation, last parcel).
+    pub(crate) fn restored(
+        level: u32,
+        wall_offset: WallOffset,
+        gateways: &[(u64, u64, u64)],
+    ) -> Self {
         let session = |(node, incarnation, last): &(u64, u64, u64)| {
             let (incarnation, last) = (*incarnation, *last);
             (*node, Session { incarnation, last, given_up: false, is_away: None })
         };
         let gateways = gateways.iter().map(session).collect();
-        Self { gateways, bootstrapped: true, level, from_snapshot: true }
+        Self { gateways, bootstrapped: true, level, wall_offset, from_snapshot: true }
     }
 
     /// Whether the log begins with its cluster's first entry.
@@ -72,7 +79,8 @@ impl Sessions {
 
     /// Follows one entry's payload.
     pub(crate) fn follow(&mut self, payload: &[u8]) {
-        let Ok((_, ops)) = entry::decode_entry(payload) else { return };
+        let Ok((stamp, ops)) = entry::decode_entry(payload) else { return };
+        self.wall_offset = stamp.wall_offset;
         for op in ops.flatten() {
             self.admit(&op);
         }
@@ -144,9 +152,9 @@ impl Sessions {
     }
 }
 
-/// The stamp time in an entry's payload.
-pub(crate) fn stamp_of(payload: &[u8]) -> Option<u64> {
-    entry::decode_entry(payload).ok().map(|(stamp, _)| stamp.time.0)
+/// The stamp in an entry's payload.
+pub(crate) fn stamp_of(payload: &[u8]) -> Option<Stamp> {
+    entry::decode_entry(payload).ok().map(|(stamp, _)| stamp)
 }
 
 #[cfg(test)]
@@ -185,7 +193,7 @@ mod tests {
         assert!(!admits(&mut sessions, &away(3, false)) && !admits(&mut sessions, &away(2, true)));
         assert!(admits(&mut sessions, &away(3, true)) && !admits(&mut sessions, &away(3, true)));
         assert!(admits(&mut sessions, &away(3, false)));
-        let mut sessions = Sessions::restored(1, &[(1, 3, 7)]);
+        let mut sessions = Sessions::restored(1, WallOffset(0), &[(1, 3, 7)]);
         assert!(admits(&mut sessions, &away(3, false)) && !admits(&mut sessions, &away(3, false)));
     }
 

@@ -10,7 +10,8 @@ use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::machine::DIGEST_VERSION;
 
 use crate::checkpoints::{Checkpoint, ReportKind, StateReport};
-use crate::event::TimeWord;
+use crate::event::{ClockReading, TimeWord};
+use crate::ports::Clock;
 use crate::rejoin::RejoinWord;
 use crate::roster::Roster;
 use crate::storage::{LogEntry, Membership, SnapshotMeta};
@@ -213,6 +214,9 @@ pub struct PeerFrame {
     /// The answer to that.
     #[prost(message, optional, tag = "10")]
     pub holders: Option<Holders>,
+    /// The sender's wall clock in milliseconds, if it answers a heartbeat or a candidate; 0 otherwise.
+    #[prost(uint64, tag = "11")]
+    pub wall_ms: u64,
 }
 
 /// Who has how much of the committed log on disk.
@@ -491,12 +495,33 @@ impl PeerFrame {
         Self { log_time_ms: word.log_time_ms, slack_ms, ..Self::default() }
     }
 
+    /// The frame of a raft message. An answer to a heartbeat or to a candidate carries the sender's wall clock.
+    pub fn of_raft(message: RaftMessage, word: Option<TimeWord>, clock: &impl Clock) -> Self {
+        use eraftpb::MessageType::{
+            MsgHeartbeatResponse, MsgRequestPreVoteResponse, MsgRequestVoteResponse,
+        };
+        let answers = [MsgHeartbeatResponse, MsgRequestVoteResponse, MsgRequestPreVoteResponse];
+        let is_answer = answers.iter().any(|kind| *kind as i32 == message.msg_type);
+        let wall_ms = if is_answer { clock.wall_ms().max(1) } else { 0 };
+        Self { raft: Some(message), wall_ms, ..Self::telling(word) }
+    }
+
+    /// The sender's wall clock, if the frame carries it.
+    pub fn clock_reading(&self) -> Option<ClockReading> {
+        let reading = ClockReading { wall_ms: self.wall_ms, left_after: self.left_after() };
+        (self.wall_ms > 0).then_some(reading)
+    }
+
+    fn left_after(&self) -> Option<Duration> {
+        (self.echo_us > 0).then(|| Duration::from_micros(self.echo_us))
+    }
+
     /// What it tells of log time.
     pub fn word(&self) -> Option<TimeWord> {
         (self.log_time_ms > 0).then(|| TimeWord {
             log_time_ms: self.log_time_ms,
             slack: (self.slack_ms != SLACK_UNKNOWN).then(|| Duration::from_millis(self.slack_ms)),
-            left_after: (self.echo_us > 0).then(|| Duration::from_micros(self.echo_us)),
+            left_after: self.left_after(),
         })
     }
 }

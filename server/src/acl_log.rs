@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use steadfast_core::acl::{Context, Denied};
 use steadfast_core::reply::Reply;
+use steadfast_core::stamp::{Now, UnixMillis};
 
 /// The longest key, user name and client description that an entry keeps.
 const TEXT_BYTES_MAX: usize = 2048;
@@ -157,7 +158,7 @@ impl AclLog {
     }
 
     /// ACL LOG: the latest `count` entries.
-    pub fn show(&self, count: usize, now_ms: u64) -> Reply<'static> {
+    pub fn show(&self, count: usize, now: Now) -> Reply<'static> {
         let text = |value: &str| Reply::bulk_owned(value);
         let shown = |entry: &Entry| {
             let refused = &entry.refused;
@@ -166,7 +167,8 @@ impl AclLog {
                 Context::Multi => "multi",
                 Context::Lua => "lua",
             };
-            let age = now_ms.saturating_sub(entry.updated_ms) as f64 / 1000.0;
+            let date = |ms| Reply::Int(now.wall_offset.to_wall(UnixMillis(ms)) as i64);
+            let age = now.time.0.saturating_sub(entry.updated_ms) as f64 / 1000.0;
             let fields = [
                 ("count", Reply::Int(entry.count)),
                 ("reason", text(refused.reason.name())),
@@ -176,8 +178,8 @@ impl AclLog {
                 ("age-seconds", Reply::Double(age)),
                 ("client-info", text(refused.client.trim_end())),
                 ("entry-id", Reply::Int(entry.id)),
-                ("timestamp-created", Reply::Int(entry.created_ms as i64)),
-                ("timestamp-last-updated", Reply::Int(entry.updated_ms as i64)),
+                ("timestamp-created", date(entry.created_ms)),
+                ("timestamp-last-updated", date(entry.updated_ms)),
             ];
             Reply::Map(fields.into_iter().map(|(name, value)| (text(name), value)).collect())
         };

@@ -27,7 +27,7 @@ struct Line {
     request: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     term: Option<u64>,
-    /// Log time in milliseconds since the Unix epoch.
+    /// The cluster's wall time in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -132,7 +132,7 @@ fn lines_of(entry: &LogEntry, no_values: bool, numbers: &mut RequestNumbers) -> 
     } else {
         match entry::decode_entry(&entry.payload) {
             Ok((stamp, ops)) => {
-                time = Some(stamp.time.0);
+                time = Some(stamp.wall_ms());
                 for op in ops {
                     match op {
                         Ok(op) => op_says(&op, no_values, numbers, &mut lines),

@@ -139,9 +139,9 @@ impl<C: Clock> Shell<C> {
         self.process.release_memory(); // what it took to read the log and the state
         let gateways =
             self.machine.gateways().map(|(node, own)| (node, own.incarnation, own.passed));
-        let (gateways, stamp_ms) = (gateways.collect(), self.machine.last_stamp().time.0);
+        let (gateways, stamp) = (gateways.collect(), self.machine.last_stamp());
         let (index, level) = (self.machine.applied_index(), self.machine.level());
-        self.send(Intake::Restored { index, stamp_ms, level, gateways });
+        self.send(Intake::Restored { index, stamp, level, gateways });
     }
 
     fn put_in_place(&mut self, index: u64, machine: StateMachine) {

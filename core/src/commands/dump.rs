@@ -9,7 +9,6 @@ use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::rdb::{self, Refusal};
 use crate::reply::Reply;
-use crate::stamp::UnixMillis;
 
 pub(super) const FAMILY: Family = Family {
     group: Group::Generic,
@@ -47,7 +46,7 @@ fn dump<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(value) = view.value(args.bytes()?) else { return Ok(Reply::Nil) };
     view.work().visit(value.content().tree_size().0);
     view.budget().reserve(value.with(rdb::dump_bytes_max))?;
-    Ok(Reply::bulk_owned(value.with(|value| rdb::dump(value, view.now().0))))
+    Ok(Reply::bulk_owned(value.with(|value| rdb::dump(value, view.present()))))
 }
 
 fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -60,17 +59,17 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if ttl < 0 {
         return Err(ReplyError::fixed("ERR Invalid TTL value, must be >= 0"));
     }
-    let value = rdb::restore(payload, tx.view().budget()).map_err(Refusal::error)?;
-    let now = tx.now();
+    let now = tx.present();
+    let value =
+        rdb::restore(payload, now.wall_offset, tx.view().budget()).map_err(Refusal::error)?;
     let expires_at = match (ttl, absolute) {
         (0, _) => None,
-        (at, true) => Some(UnixMillis(at as u64)),
+        (at, true) => Some(at),
         // Further than time goes is the past, as in Redis.
-        (ttl, false) => Some(now.0.saturating_add(ttl as u64))
-            .filter(|at| i64::try_from(*at).is_ok())
-            .map_or(Some(UnixMillis(0)), |at| Some(UnixMillis(at))),
+        (ttl, false) => Some(ttl.checked_add(now.wall_ms() as i64).unwrap_or(0)),
     };
-    if expires_at.is_some_and(|at| at <= now) {
+    let expires_at = expires_at.map(|at| now.wall_offset.to_log(at as u64));
+    if expires_at.is_some_and(|at| at <= now.time) {
         tx.delete(key);
         return Ok(Reply::Ok);
     }

@@ -6,7 +6,7 @@ use super::args::Args;
 use crate::access::Expiry;
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
-use crate::stamp::UnixMillis;
+use crate::stamp::{Now, UnixMillis};
 
 /// EX, PX, EXAT, PXAT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,7 +68,7 @@ impl<'a> Lifetime<'a> {
     /// What it makes of a key's deadline; `word` is what the word without a number does, `otherwise` what silence does.
     pub(super) fn expiry(
         self,
-        now: UnixMillis,
+        now: Now,
         command: &str,
         word: Expiry,
         otherwise: Expiry,
@@ -81,9 +81,9 @@ impl<'a> Lifetime<'a> {
     }
 }
 
-/// The deadline that an option and its number name; it must be positive.
+/// The deadline in log time that an option and its number name; the number must be positive.
 pub(super) fn deadline(
-    now: UnixMillis,
+    now: Now,
     option: ExpiryOption,
     number: &[u8],
     command: &str,
@@ -97,7 +97,7 @@ pub(super) fn deadline(
 
 /// The same for the EXPIRE family, where a time in the past deletes.
 pub(super) fn deadline_or_past(
-    now: UnixMillis,
+    now: Now,
     option: ExpiryOption,
     number: &[u8],
     command: &str,
@@ -108,11 +108,13 @@ pub(super) fn deadline_or_past(
         ExpiryOption::Px | ExpiryOption::PxAt => Some(value),
     };
     let at = match option {
-        ExpiryOption::Ex | ExpiryOption::Px => millis.and_then(|ms| ms.checked_add(now.0 as i64)),
+        ExpiryOption::Ex | ExpiryOption::Px => {
+            millis.and_then(|ms| ms.checked_add(now.wall_ms() as i64))
+        }
         ExpiryOption::ExAt | ExpiryOption::PxAt => millis,
     };
     let at = at.ok_or_else(|| invalid(command))?;
-    Ok(UnixMillis(u64::try_from(at).unwrap_or(0)))
+    Ok(now.wall_offset.to_log(u64::try_from(at).unwrap_or(0)))
 }
 
 pub(super) fn invalid(command: &str) -> ReplyError {

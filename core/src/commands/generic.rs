@@ -13,7 +13,6 @@ use crate::canary::{Canary, is_planted};
 use crate::error::{ReplyError, Result};
 use crate::glob;
 use crate::reply::Reply;
-use crate::stamp::UnixMillis;
 
 pub(super) const FAMILY: Family = Family {
     group: Group::Generic,
@@ -338,7 +337,7 @@ fn expireat(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn expiretime<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_expiry(view, args, |at, _| ((at.0 + 500) / 1000) as i64)
+    about_expiry(view, args, |at, _| (at + 500) / 1000)
 }
 
 fn keys<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -389,11 +388,11 @@ fn pexpireat(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn pexpiretime<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_expiry(view, args, |at, _| at.0 as i64)
+    about_expiry(view, args, |at, _| at)
 }
 
 fn pttl<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_expiry(view, args, |at, now| at.0.saturating_sub(now.0) as i64)
+    about_expiry(view, args, u64::saturating_sub)
 }
 
 fn randomkey<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
@@ -443,7 +442,7 @@ fn touch<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn ttl<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_expiry(view, args, |at, now| ((at.0.saturating_sub(now.0) + 500) / 1000) as i64)
+    about_expiry(view, args, |at, now| (at.saturating_sub(now) + 500) / 1000)
 }
 
 fn type_of<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -484,17 +483,18 @@ pub(super) fn index(args: &mut Args<'_>) -> Result<i64> {
     Ok(index)
 }
 
-/// -2 without the key, -1 without an expiry, else what `tell` makes of the deadline and now.
+/// -2 without the key, -1 without an expiry, else what `tell` makes of the deadline and now, both in wall time.
 fn about_expiry<'a>(
     view: &View<'a>,
     mut args: Args<'_>,
-    tell: fn(UnixMillis, UnixMillis) -> i64,
+    tell: fn(u64, u64) -> u64,
 ) -> Result<Reply<'a>> {
     let facts = view.facts(args.bytes()?);
+    let wall = |time| view.wall_offset().to_wall(time);
     Ok(Reply::Int(match facts {
         None => -2,
         Some(KeyFacts { expires_at: None, .. }) => -1,
-        Some(KeyFacts { expires_at: Some(at), .. }) => tell(at, view.clock()),
+        Some(KeyFacts { expires_at: Some(at), .. }) => tell(wall(at), wall(view.clock())) as i64,
     }))
 }
 
@@ -526,7 +526,7 @@ fn expire_by(
     if gt && lt {
         return Err(ReplyError::fixed("ERR GT and LT options at the same time are not compatible"));
     }
-    let at = deadline_or_past(tx.now(), option, time, command)?;
+    let at = deadline_or_past(tx.present(), option, time, command)?;
     let Some(facts) = tx.view().facts(key) else { return Ok(Reply::Int(0)) };
     let old = facts.expires_at;
     let refused = (nx && old.is_some())

@@ -14,6 +14,7 @@ use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::record::NEVER;
 use crate::reply::Reply;
+use crate::stamp::UnixMillis;
 
 /// The latest deadline that Redis gives a field, in milliseconds.
 pub const FIELD_DEADLINE_MAX: u64 = (1 << 46) - 1;
@@ -393,13 +394,14 @@ fn expire(
     .map(|found| answers(found.into_iter()))
 }
 
-/// The deadline that an option's number names, in milliseconds since the Unix epoch. It may have passed.
+/// The deadline that an option's number names, in log time. It may have passed.
 fn field_deadline(tx: &Txn<'_>, option: ExpiryOption, number: &[u8], command: &str) -> Result<u64> {
     if parse_int(number).ok_or(ReplyError::NOT_AN_INTEGER)? < 0 {
         return Err(ReplyError::fixed("ERR invalid expire time, must be >= 0"));
     }
-    let at = deadline_or_past(tx.now(), option, number, command)?.0;
-    if at > FIELD_DEADLINE_MAX { Err(invalid(command)) } else { Ok(at) }
+    let at = deadline_or_past(tx.present(), option, number, command)?;
+    let is_too_late = tx.present().wall_offset.to_wall(at) > FIELD_DEADLINE_MAX;
+    if is_too_late { Err(invalid(command)) } else { Ok(at.0) }
 }
 
 /// The fields that a command names, with their number in front. `wrong` is said of a number that is none.
@@ -418,7 +420,7 @@ fn fields<'a>(args: &mut Args<'a>, wrong: &'static str) -> Result<&'a [&'a [u8]]
     Ok(fields)
 }
 
-/// What `show` makes of each field's deadline and the time.
+/// What `show` makes of each field's deadline and now, both in wall time.
 fn about_deadlines<'a>(
     view: &View<'a>,
     mut args: Args<'_>,
@@ -426,11 +428,11 @@ fn about_deadlines<'a>(
 ) -> Result<Reply<'a>> {
     let hash = view.get::<Hash>(args.bytes()?)?;
     let fields = fields(&mut args, NO_COUNT)?;
-    let now = view.clock().0;
+    let wall = |time| view.wall_offset().to_wall(time);
     let answer = |field: &&[u8]| match hash.and_then(|hash| hash.deadline(field)) {
         None => NO_FIELD,
         Some(NEVER) => NO_DEADLINE,
-        Some(at) => show(at, now) as i64,
+        Some(at) => show(wall(UnixMillis(at)), wall(view.clock())) as i64,
     };
     Ok(answers(fields.iter().map(answer)))
 }
@@ -446,7 +448,7 @@ enum FieldLifetime {
     Unsaid,
     /// The word without a number: PERSIST of HGETEX, KEEPTTL of HSETEX.
     Word,
-    /// Milliseconds since the Unix epoch.
+    /// A deadline in log time.
     Until(u64),
 }
 

@@ -83,7 +83,7 @@ fn increx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         Lifetime::Word if only_new_expiry => return Err(ReplyError::SYNTAX),
         _ => {}
     }
-    let mut expiry = lifetime.expiry(tx.now(), "increx", Expiry::Clear, Expiry::Keep)?;
+    let mut expiry = lifetime.expiry(tx.present(), "increx", Expiry::Clear, Expiry::Keep)?;
     let old = tx.view().string(key)?;
     let old = old.as_deref().unwrap_or(b"0");
     if is_float {

@@ -73,7 +73,7 @@ pub(super) const FAMILY: Family = Family {
             flags: Flags::FAST.and(Flags::STALE),
             handler: Handler::Read(time),
             docs: Docs {
-                summary: "Returns the log time.",
+                summary: "Returns the server time.",
                 syntax: "",
                 since: "2.6.0",
                 complexity: "O(1)",
@@ -111,7 +111,7 @@ fn swapdb(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 /// Seconds and microseconds, of which a stamp has the thousands.
 fn time<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
-    let now = view.clock().0;
+    let now = view.wall_offset().to_wall(view.clock());
     let word = |number: u64| Reply::bulk_owned(number.to_string());
     Ok(Reply::Array(vec![word(now / 1000), word(now % 1000 * 1000)]))
 }

@@ -86,7 +86,7 @@ fn keyspace(view: &View<'_>) -> String {
 
 /// Each node takes snapshots at its own times, but the log has saved everything up to the last entry.
 fn lastsave<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::Int((view.now().0 / 1000) as i64))
+    Ok(Reply::Int((view.present().wall_ms() / 1000) as i64))
 }
 
 /// A script cannot block, and the replicas do not agree on how many of them have acknowledged an entry.

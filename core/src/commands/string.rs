@@ -14,7 +14,7 @@ use crate::lcs::{Table, table_bytes};
 use crate::number::{int_bytes, parse_int};
 use crate::record::STRING_BYTES_MAX;
 use crate::reply::Reply;
-use crate::stamp::UnixMillis;
+use crate::stamp::Now;
 
 pub(super) const FAMILY: Family = Family {
     group: Group::String,
@@ -359,7 +359,7 @@ fn getex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     }
     let Some(old) = tx.view().string(key)? else { return Ok(Reply::Nil) };
     let old = tx.view().budget().own(Reply::Bulk(old));
-    match lifetime.expiry(tx.now(), "getex", Expiry::Clear, Expiry::Keep)? {
+    match lifetime.expiry(tx.present(), "getex", Expiry::Clear, Expiry::Keep)? {
         Expiry::At(at) => drop(tx.set_expiry(key, Some(at))),
         Expiry::Clear if tx.view().facts(key).is_some_and(|facts| facts.expires_at.is_some()) => {
             tx.set_expiry(key, None);
@@ -510,7 +510,7 @@ fn msetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             lifetime.eat(&mut args, "KEEPTTL")?;
         }
     }
-    let expiry = lifetime.expiry(tx.now(), "msetex", Expiry::Keep, Expiry::Clear)?;
+    let expiry = lifetime.expiry(tx.present(), "msetex", Expiry::Keep, Expiry::Clear)?;
     if (nx || xx) && pairs.iter().any(|(key, _)| tx.view().facts(key).is_some() == nx) {
         return Ok(Reply::Int(0));
     }
@@ -547,7 +547,7 @@ struct SetOptions<'a> {
 impl<'a> SetOptions<'a> {
     #[inline(always)]
     #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
-    fn parse(mut args: Args<'a>, now: UnixMillis) -> Result<Self> {
+    fn parse(mut args: Args<'a>, now: Now) -> Result<Self> {
         let (mut nx, mut xx, mut get, mut lifetime) = (false, false, false, Lifetime::Unsaid);
         let mut condition = None;
         while args.has_more() {
@@ -573,13 +573,13 @@ impl<'a> SetOptions<'a> {
 
 fn set_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
     let [key, _] = args.take(2).filter(|_| args.has_more())? else { return None };
-    let SetOptions { nx, get, .. } = SetOptions::parse(args, view.clock()).ok()?;
+    let SetOptions { nx, get, .. } = SetOptions::parse(args, view.present()).ok()?;
     (nx && !get && view.facts(key).is_some()).then_some(Reply::Nil)
 }
 
 fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, value) = (args.bytes()?, args.bytes()?);
-    let SetOptions { nx, xx, get, condition, expiry } = SetOptions::parse(args, tx.now())?;
+    let SetOptions { nx, xx, get, condition, expiry } = SetOptions::parse(args, tx.present())?;
     let old = if get { Some(old_value(tx, key)?) } else { None };
     if nx || xx {
         if tx.view().facts(key).is_some() == nx {
@@ -685,7 +685,7 @@ fn set_with_ttl(
     command: &str,
 ) -> Result<Reply<'static>> {
     let (key, ttl, value) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let at = deadline(tx.now(), option, ttl, command)?;
+    let at = deadline(tx.present(), option, ttl, command)?;
     set_value(tx, key, value, Expiry::At(at));
     Ok(Reply::Ok)
 }

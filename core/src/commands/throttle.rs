@@ -1,5 +1,6 @@
 //! A rate limiter in one command, as the module redis-cell has it (<https://github.com/brandur/redis-cell>): the generic cell rate
-//! algorithm. A key holds the nanosecond at which a bucket that drips would be empty again, and ends then. Scripts: tests/scripts/string.
+//! algorithm. A key holds the nanosecond of log time at which a bucket that drips would be empty again, and ends then.
+//! Scripts: tests/scripts/string.
 
 use alloc::vec;
 
@@ -52,9 +53,13 @@ fn throttle(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     }
     let now = i128::from(tx.now().0) * NANOS_PER_MILLI;
     let empty_at = match tx.view().string(key)? {
-        Some(value) => i128::from(parse_int(&value).ok_or(ReplyError::NOT_AN_INTEGER)?).max(now),
+        Some(value) => i128::from(parse_int(&value).ok_or(ReplyError::NOT_AN_INTEGER)?),
         None => now,
     };
+    // A value that was imported counts in the time of another server. The key's deadline was converted, and so bounds it.
+    let deadline = tx.view().facts(key).and_then(|facts| facts.expires_at);
+    let empty_at = deadline.map_or(empty_at, |at| empty_at.min(i128::from(at.0) * NANOS_PER_MILLI));
+    let empty_at = empty_at.max(now);
     let interval = (i128::from(period) * NANOS_PER_SECOND / i128::from(count)).max(1);
     let limit = i128::from(burst) + 1;
     // A rate of one in many ages would overflow.

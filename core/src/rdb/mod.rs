@@ -20,6 +20,7 @@ use crate::budget::Budget;
 use crate::collections::{Entry, Id};
 use crate::error::ReplyError;
 use crate::record::{NEVER, Value};
+use crate::stamp::{Now, WallOffset};
 use read::Reader;
 
 pub use crc64::crc64;
@@ -79,8 +80,8 @@ impl Refusal {
     }
 }
 
-/// A value, as it is at a time, as a payload.
-pub(crate) fn dump(value: &Value, now: u64) -> Vec<u8> {
+/// A value, as it is at a time, as a payload. All times in a payload are wall time.
+pub(crate) fn dump(value: &Value, now: Now) -> Vec<u8> {
     let mut out = Vec::new();
     write::put_value(&mut out, value, now);
     let is_timed = out.first() == Some(&kind::HASH_METADATA);
@@ -109,7 +110,8 @@ pub fn with_later_fields(payload: &[u8], millis: u64) -> Option<Vec<u8>> {
     if !matches!(payload.first()?, &kind::HASH_METADATA | &kind::HASH_LISTPACK_EX) {
         return None;
     }
-    let Value::Hash(mut hash) = restore(payload, &Budget::default()).ok()? else { return None };
+    let value = restore(payload, WallOffset(0), &Budget::default()).ok()?;
+    let Value::Hash(mut hash) = value else { return None };
     let deadline =
         |(field, _): (&[u8], &[u8])| Some((field.to_vec(), hash.as_ref().deadline(field)?));
     let deadlines: Vec<_> =
@@ -117,7 +119,7 @@ pub fn with_later_fields(payload: &[u8], millis: u64) -> Option<Vec<u8>> {
     for (field, at) in deadlines {
         hash.set_deadline(&field, at.saturating_add(millis));
     }
-    Some(dump(&Value::Hash(hash), 0))
+    Some(dump(&Value::Hash(hash), Now::default()))
 }
 
 /// Makes a type and its value, as an RDB file has them, a payload for RESTORE.
@@ -126,14 +128,18 @@ pub fn finish(out: &mut Vec<u8>, version: u16) {
     out.extend_from_slice(&crc64(0, out).to_le_bytes());
 }
 
-/// The value of a payload.
+/// The value of a payload, with its times converted to log time.
 ///
 /// # Errors
 /// It is none.
 ///
 /// Decoding stops with an error when the value exceeds `budget`.
-pub(crate) fn restore(payload: &[u8], budget: &Budget) -> Result<Value, Refusal> {
-    Reader::new(body(payload)?, budget).value().ok_or(Refusal::Format)
+pub(crate) fn restore(
+    payload: &[u8],
+    wall_offset: WallOffset,
+    budget: &Budget,
+) -> Result<Value, Refusal> {
+    Reader::new(body(payload)?, budget).value(wall_offset).ok_or(Refusal::Format)
 }
 
 /// What stands in front of a payload's version and checksum, if these are right.
@@ -164,7 +170,7 @@ mod tests {
     use crate::rng::Rng;
 
     fn restore(payload: &[u8]) -> Result<Value, Refusal> {
-        super::restore(payload, &Budget::default())
+        super::restore(payload, WallOffset(0), &Budget::default())
     }
 
     /// Every form of every type, with words of every length class.
@@ -280,7 +286,7 @@ mod tests {
     #[test]
     fn what_was_dumped_is_restored() {
         for value in values() {
-            let again = restore(&dump(&value, 0)).expect("it was just dumped");
+            let again = restore(&dump(&value, Now::default())).expect("it was just dumped");
             assert_eq!(again.type_name(), value.type_name());
             assert_eq!(content(&again), content(&value));
             // A set of integers is one, whatever it was before.
@@ -375,7 +381,7 @@ mod tests {
         let mut hash = Hash::default();
         hash.set(b"a", b"1");
         hash.set(b"b", b"2");
-        let payload = |hash: &Hash| dump(&Value::Hash(hash.clone()), 0);
+        let payload = |hash: &Hash| dump(&Value::Hash(hash.clone()), Now::default());
         assert_eq!(with_later_fields(&payload(&hash), 7), None);
         hash.set_deadline(b"a", 5);
         let before = payload(&hash);
@@ -404,7 +410,7 @@ mod tests {
         let values = values();
         let (mut refused, mut taken) = (0, 0);
         for value in &values {
-            let payload = dump(value, 0);
+            let payload = dump(value, Now::default());
             let body = &payload[..payload.len() - FOOTER_BYTES];
             let rounds = if body.len() > 20_000 { 20 } else { 200 };
             for round in 0..rounds {

@@ -9,6 +9,7 @@ use crate::budget::Budget;
 use crate::collections::{End, Hash, List, Set, Zset};
 use crate::number::{int_bytes, parse_double, parse_int, signed};
 use crate::record::{STRING_BYTES_MAX, Value};
+use crate::stamp::WallOffset;
 
 /// The last deadline that Redis takes for a field, in milliseconds.
 const DEADLINE_MAX: u64 = (1 << 48) - 1;
@@ -42,7 +43,7 @@ impl<'a, 'b> Reader<'a, 'b> {
     }
 
     /// A type and what follows of it. Bytes behind it are left, as Redis does.
-    pub(super) fn value(&mut self) -> Option<Value> {
+    pub(super) fn value(&mut self, wall_offset: WallOffset) -> Option<Value> {
         let kind = self.byte()?;
         match kind {
             kind::STRING => self
@@ -56,12 +57,14 @@ impl<'a, 'b> Reader<'a, 'b> {
             kind::HASH | kind::HASH_ZIPMAP | kind::HASH_ZIPLIST | kind::HASH_LISTPACK => {
                 self.hash(kind).map(Value::Hash)
             }
-            kind::HASH_METADATA | kind::HASH_LISTPACK_EX => self.timed(kind).map(Value::Hash),
+            kind::HASH_METADATA | kind::HASH_LISTPACK_EX => {
+                self.timed(kind, wall_offset).map(Value::Hash)
+            }
             kind::ZSET | kind::ZSET_2 | kind::ZSET_ZIPLIST | kind::ZSET_LISTPACK => {
                 self.zset(kind).map(Value::Zset)
             }
             kind::STREAM_LISTPACKS | kind::STREAM_LISTPACKS_2 | kind::STREAM_LISTPACKS_3 => {
-                read_stream(self, kind).map(Value::from)
+                read_stream(self, kind, wall_offset).map(Value::from)
             }
             _ => None,
         }
@@ -162,7 +165,7 @@ impl<'a, 'b> Reader<'a, 'b> {
     }
 
     /// A hash with deadlines of fields: numbers of milliseconds, in one form from just before the first one on. 0 stands for none.
-    fn timed(&mut self, kind: u8) -> Option<Hash> {
+    fn timed(&mut self, kind: u8, wall_offset: WallOffset) -> Option<Hash> {
         let (mut hash, first) = (Hash::default(), u64::from_le_bytes(self.array()?));
         let budget = self.budget;
         let mut set = |field: &[u8], value: &[u8], at: Option<u64>| {
@@ -171,7 +174,7 @@ impl<'a, 'b> Reader<'a, 'b> {
                 .then_some(())?;
             hash.set(field, value).then_some(())?;
             if let Some(at) = at {
-                (at <= DEADLINE_MAX).then(|| hash.set_deadline(field, at))?;
+                (at <= DEADLINE_MAX).then(|| hash.set_deadline(field, wall_offset.to_log(at).0))?;
             }
             Some(())
         };

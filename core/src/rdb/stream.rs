@@ -12,6 +12,7 @@ use super::{kind, listpack};
 use crate::budget::Budget;
 use crate::collections::{Entry, Group, Id, Stream};
 use crate::number::{int_bytes, parse_int};
+use crate::stamp::{UnixMillis, WallOffset};
 
 /// Entries and bytes of a listpack: `stream-node-max-entries` and `stream-node-max-bytes`.
 const NODE_ENTRIES_MAX: usize = 100;
@@ -31,7 +32,7 @@ const RECORD_BYTES: usize = 64;
 
 // ---- from a stream to bytes ----------------------------------------------------------------------------------------
 
-pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
+pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream, wall_offset: WallOffset) {
     let (mut nodes, mut count, mut node, mut bytes) = (Vec::new(), 0, Vec::new(), 0);
     let mut put_node = |node: &mut Vec<Entry<'_>>| {
         if let Some(first) = node.first() {
@@ -61,7 +62,7 @@ pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
     put_length(out, stream.ledger.group_count() as u64);
     for (name, group) in stream.ledger.groups() {
         put_string(out, &name);
-        put_group(out, stream, &group);
+        put_group(out, stream, &group, wall_offset);
     }
 }
 
@@ -104,14 +105,16 @@ fn packed(entries: &[Entry<'_>]) -> Vec<u8> {
     out.finish()
 }
 
-fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group) {
+fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group, wall_offset: WallOffset) {
     let ledger = &stream.ledger;
+    let wall = |at| wall_offset.to_wall(UnixMillis(at));
     put_id(out, group.last);
     put_length(out, group.read.unwrap_or(UNKNOWN));
     put_length(out, ledger.pending_count(group) as u64);
     for pending in ledger.pending_from(group, Id::MIN) {
         out.extend_from_slice(&raw(pending.id));
-        out.extend_from_slice(&pending.at.to_le_bytes());
+        let at = if pending.is_given_back() { pending.at } else { wall(pending.at) };
+        out.extend_from_slice(&at.to_le_bytes());
         put_length(out, pending.deliveries);
     }
     let given_back: Vec<Id> = ledger.given_back(group).collect();
@@ -121,7 +124,7 @@ fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group) {
     put_length(out, (ledger.consumer_count(group) + usize::from(is_made_up)) as u64);
     for (name, consumer) in made_up.into_iter().chain(consumers) {
         put_string(out, name);
-        out.extend_from_slice(&consumer.map_or(0, |consumer| consumer.seen).to_le_bytes());
+        out.extend_from_slice(&consumer.map_or(0, |consumer| wall(consumer.seen)).to_le_bytes());
         let owned = consumer.iter().flat_map(|consumer| ledger.owned(consumer, Id::MIN));
         let more = given_back.iter().copied().filter(|_| name.is_empty());
         let ids: Vec<Id> = owned.chain(more).collect();
@@ -133,7 +136,11 @@ fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group) {
 // ---- from bytes to a stream ----------------------------------------------------------------------------------------
 
 /// Reads a stream of this type; none if it is none.
-pub(super) fn read_stream(from: &mut Reader<'_, '_>, kind: u8) -> Option<Stream> {
+pub(super) fn read_stream(
+    from: &mut Reader<'_, '_>,
+    kind: u8,
+    wall_offset: WallOffset,
+) -> Option<Stream> {
     let (mut stream, mut last_added) = (Stream::default(), Id::MIN);
     for _ in 0..from.count()? {
         let first = of_raw(from.string()?.as_ref().try_into().ok()?);
@@ -150,7 +157,7 @@ pub(super) fn read_stream(from: &mut Reader<'_, '_>, kind: u8) -> Option<Stream>
     }
     stream.set_head(head);
     for _ in 0..from.count()? {
-        read_group(from, &mut stream, kind)?;
+        read_group(from, &mut stream, kind, wall_offset)?;
     }
     Some(stream)
 }
@@ -218,7 +225,13 @@ fn add_packed(
     entries.next()?.is_none().then_some(last)
 }
 
-fn read_group(from: &mut Reader<'_, '_>, stream: &mut Stream, kind: u8) -> Option<()> {
+fn read_group(
+    from: &mut Reader<'_, '_>,
+    stream: &mut Stream,
+    kind: u8,
+    wall_offset: WallOffset,
+) -> Option<()> {
+    let log_time = |at| wall_offset.to_log(at).0;
     let (name, last) = (from.string()?, id(from)?);
     let read = match kind {
         kind::STREAM_LISTPACKS => stream.added_up_to(last),
@@ -243,8 +256,8 @@ fn read_group(from: &mut Reader<'_, '_>, stream: &mut Stream, kind: u8) -> Optio
         from.budget.admits_element(name.len() + RECORD_BYTES, 3).then_some(())?;
         let is_made_up = name.is_empty() && seen == 0;
         let consumer = (!is_made_up).then(|| {
-            let mut consumer = stream.ledger.add_consumer(&group, &name, seen);
-            consumer.active = active;
+            let mut consumer = stream.ledger.add_consumer(&group, &name, log_time(seen));
+            consumer.active = active.map(log_time);
             stream.ledger.set_consumer(&name, &consumer);
             consumer
         });
@@ -259,7 +272,7 @@ fn read_group(from: &mut Reader<'_, '_>, stream: &mut Stream, kind: u8) -> Optio
     }
     // Who had what first in a millisecond is not written: it is in the order of ids from now on.
     for (id, (consumer, at, deliveries)) in owned {
-        stream.ledger.deliver(&consumer, id, at, deliveries);
+        stream.ledger.deliver(&consumer, id, log_time(at), deliveries);
     }
     pending.is_empty().then_some(())
 }

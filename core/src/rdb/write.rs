@@ -7,6 +7,7 @@ use super::{kind, listpack};
 use crate::collections::{Hash, HashForm, HashRef, List, Set, SetRef, Zset};
 use crate::number::{parse_int, print_double};
 use crate::record::{NEVER, Value};
+use crate::stamp::{Now, UnixMillis};
 
 /// Bytes of a node of a list, if it has more than one element: `list-max-listpack-size -2`.
 const NODE_BYTES_MAX: usize = 8192;
@@ -14,13 +15,13 @@ const NODE_BYTES_MAX: usize = 8192;
 const ENTRY_OVERHEAD_BYTES: usize = 10;
 const NODE_PACKED: u64 = 2;
 
-pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: u64) {
+pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now) {
     match value {
         Value::List(list) => put_list(out, list),
         Value::Hash(hash) => put_hash(out, hash, now),
         Value::Set(set) => put_set(out, set),
         Value::Zset(zset) => put_zset(out, zset),
-        Value::Stream(stream) => put_stream(out, stream),
+        Value::Stream(stream) => put_stream(out, stream, now.wall_offset),
         Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => {
             out.push(kind::STRING);
             put_string(out, value.as_string().unwrap_or_default());
@@ -48,17 +49,19 @@ fn put_list(out: &mut Vec<u8>, list: &List) {
     out.append(&mut nodes);
 }
 
-fn put_hash(out: &mut Vec<u8>, hash: &Hash, now: u64) {
+fn put_hash(out: &mut Vec<u8>, hash: &Hash, now: Now) {
     if let HashForm::Timed(timed) = hash.form()
         && let Some(first) = timed.next_due()
     {
+        let wall = |at| now.wall_offset.to_wall(UnixMillis(at));
+        let first = wall(first);
         out.push(kind::HASH_METADATA);
         out.extend_from_slice(&first.to_le_bytes());
-        let lasting = HashRef::Timed(timed, now);
+        let lasting = HashRef::Timed(timed, now.time.0);
         put_length(out, lasting.len() as u64);
         for (field, value) in lasting.iter() {
             let at = lasting.deadline(field).filter(|at| *at != NEVER);
-            put_length(out, at.map_or(0, |at| at - first + 1));
+            put_length(out, at.map_or(0, |at| wall(at) - first + 1));
             put_string(out, field);
             put_string(out, value);
         }

@@ -20,7 +20,7 @@ use crate::pubsub::{Kind, Subscriber};
 use crate::rdb;
 use crate::record::{Item, NEVER, Record, Value, tag};
 use crate::script::sha1_hex;
-use crate::stamp::{Stamp, UnixMillis};
+use crate::stamp::{Stamp, UnixMillis, WallOffset};
 use crate::waiters::{Source, Waiter};
 use crate::xxh3::xxh3_64;
 
@@ -254,7 +254,8 @@ fn check_head(head: &[u8]) -> Result<(), SnapshotError> {
 
 fn machine_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<(), SnapshotError> {
     machine.applied = body.u64()?;
-    machine.stamp = Stamp { time: UnixMillis(body.u64()?), seed: body.u64()? };
+    let (time, seed) = (UnixMillis(body.u64()?), body.u64()?);
+    machine.stamp = Stamp { time, seed, wall_offset: WallOffset(body.u64()? as i64) };
     machine.cluster_id = body.number(16)?;
     let revision = body.u64()?;
     machine.keyspace.revision = if is_planted(Canary::SnapshotLacksTokens) { 0 } else { revision };
@@ -395,10 +396,11 @@ impl Items<'_> {
         let Some(dumped) = &mut self.dumped else {
             return self.machine.keyspace.restore_item(db, slot, &key, record);
         };
-        let now = self.machine.last_stamp().time.0;
+        let now = self.machine.last_stamp().now();
         let item = Item { key: key.into(), record };
-        if item.as_ref().record.is_live(now) {
+        if item.as_ref().record.is_live(now.time.0) {
             let expires_at = Some(item.record.expires_at).filter(|at| *at != NEVER);
+            let expires_at = expires_at.map(|at| now.wall_offset.to_wall(UnixMillis(at)));
             let payload = rdb::dump(&item.record.value, now);
             dumped.push(Dumped { db, key: item.key.into(), expires_at, payload });
         }

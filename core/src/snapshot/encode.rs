@@ -239,7 +239,8 @@ fn front(machine: &StateMachine) -> Vec<u8> {
     out.push(VERSION);
     let keyspace = &machine.keyspace;
     section(&mut out, 1, |body| {
-        put(body, &[machine.applied, machine.stamp.time.0, machine.stamp.seed]);
+        let stamp = machine.stamp;
+        put(body, &[machine.applied, stamp.time.0, stamp.seed, stamp.wall_offset.0 as u64]);
         body.extend_from_slice(&machine.cluster_id.to_le_bytes());
         put(body, &[keyspace.revision, keyspace.hash_key[0], keyspace.hash_key[1]]);
         body.extend_from_slice(&machine.level.to_le_bytes());

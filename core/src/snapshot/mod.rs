@@ -4,8 +4,8 @@
 //! ```text
 //! snapshot = magic "SFSTATE" · version u8 · section* , the last one of kind 6
 //! section  = length u32 (of kind and body) · checksum u64 (XXH3 of kind and body) · kind u8 · body
-//!   1 machine   applied u64 · stamp time u64 · stamp seed u64 · cluster id u128 · revision u64 · hash key u64 u64 · level u32 ·
-//!               exhausted at u64
+//!   1 machine   applied u64 · stamp time u64 · stamp seed u64 · wall offset i64 · cluster id u128 · revision u64 · hash key u64 u64 ·
+//!               level u32 · exhausted at u64
 //!   2 gateway   node u64 · incarnation u64 · passed u64 · flags u8 (1 dropped, 2 away) · room in bytes u64 ·
 //!               announced length u32 · announced address · joined bytes
 //!   3 script    body, of one that was loaded

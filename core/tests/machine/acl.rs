@@ -295,7 +295,7 @@ fn gateways_are_told() {
     let body = "GET b;".repeat(100);
     let tell = |world: &mut World, batch: &[u8]| {
         let parcel = world.parcel(batch);
-        let stamp = steadfast_core::stamp::Stamp { time: UnixMillis(world.now), seed: 1 };
+        let stamp = steadfast_core::stamp::Stamp::new(UnixMillis(world.now), 1);
         let payload = steadfast_core::entry::encode_entry(stamp, [&parcel[..]]);
         let (index, mut news) = (world.machine.applied_index() + 1, News::default());
         world.machine.apply(index, &payload, &mut world.net, &mut news).expect("it is well formed");

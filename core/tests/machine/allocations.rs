@@ -158,7 +158,7 @@ impl Bench {
         world.sequence += 2;
         world.entry(&[encode_parcel(NODE, 1, world.sequence - 1, Part::More, request)]);
         let last = encode_parcel(NODE, 1, world.sequence, Part::Last, &[]);
-        let entry = encode_entry(Stamp { time: UnixMillis(world.now), seed: 1 }, [&*last]);
+        let entry = encode_entry(Stamp::new(UnixMillis(world.now), 1), [&*last]);
         let machine = &mut world.machine;
         let (index, before) =
             (machine.applied_index() + 1, (machine.revision(), machine.used_bytes()));

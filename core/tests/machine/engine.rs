@@ -55,7 +55,7 @@ fn an_unreadable_entry_changes_nothing() {
             encode_parcel(NODE, 1, 1, Part::Whole, &batch(0, &[words("SET a 1")])),
             encode_parcel(NODE, 1, 2, Part::Whole, &bad),
         ];
-        let stamp = Stamp { time: UnixMillis(START + 9), seed: 0 };
+        let stamp = Stamp::new(UnixMillis(START + 9), 0);
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
         let mut heard = Heard::default();
         assert_eq!(world.machine.apply(2, &payload, &mut world.net, &mut heard), Err(why));
@@ -71,7 +71,7 @@ fn an_unreadable_batch_in_parts_stops_the_machine() {
     let mut world = World::new();
     world.entry(&[encode_parcel(NODE, 1, 1, Part::More, b"nonsense")]);
     let last = encode_parcel(NODE, 1, 2, Part::Last, b"nonsense");
-    let stamp = Stamp { time: UnixMillis(START), seed: 0 };
+    let stamp = Stamp::new(UnixMillis(START), 0);
     let payload = encode_entry(stamp, [&last[..]]);
     let tick = encode_tick();
     for payload in [payload, encode_entry(stamp, [&tick[..]])] {

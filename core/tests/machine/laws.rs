@@ -13,7 +13,7 @@ use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::reply::Reply;
 use steadfast_core::settings::Settings;
 use steadfast_core::snapshot::Restoring;
-use steadfast_core::stamp::{Stamp, UnixMillis};
+use steadfast_core::stamp::{Stamp, UnixMillis, WallOffset};
 
 use crate::world::{Heard, NODE, Words, World, batch, snapshot_of, words};
 
@@ -178,9 +178,9 @@ proptest! {
     /// Every operation that was put into an entry comes out of it.
     #[test]
     fn entries_decode_to_what_was_encoded(
-        time in any::<u64>(), seed in any::<u64>(), ops in vec(op(), 0..6),
+        time in any::<u64>(), seed in any::<u64>(), offset in any::<i64>(), ops in vec(op(), 0..6),
     ) {
-        let stamp = Stamp { time: UnixMillis(time), seed };
+        let stamp = Stamp { time: UnixMillis(time), seed, wall_offset: WallOffset(offset) };
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
         let (decoded, iter) = decode_entry(&payload).expect("it was just encoded");
         prop_assert_eq!(decoded, stamp);
@@ -278,7 +278,7 @@ proptest! {
         cut in any::<Index>(),
         raw in vec(any::<u8>(), 0..80),
     ) {
-        let stamp = Stamp { time: UnixMillis(crate::world::START), seed: 1 };
+        let stamp = Stamp::new(UnixMillis(crate::world::START), 1);
         let mut payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
         for (at, byte) in noise {
             let at = at.index(payload.len());

@@ -25,6 +25,7 @@ mod table;
 mod touched;
 mod twins;
 mod waiting;
+mod wall_time;
 mod work;
 
 // These modules are shared with other test binaries.

@@ -103,7 +103,7 @@ impl Twins {
     fn apply(&mut self, op: &[u8]) -> Option<Reply<'static>> {
         let index = self.world.machine.applied_index() + 1;
         let seed = index.wrapping_mul(0xabcd_ef97);
-        let stamp = Stamp { time: UnixMillis(self.world.now), seed };
+        let stamp = Stamp::new(UnixMillis(self.world.now), seed);
         let payload = encode_entry(stamp, [op]);
         let (mut ear, mut deaf) = (Ear::default(), Heard { deaf: true, ..Heard::default() });
         let (world, mirror) = (&mut self.world, &mut self.mirror);

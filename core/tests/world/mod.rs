@@ -17,7 +17,7 @@ use steadfast_core::reply::Reply;
 use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost, Surroundings};
 use steadfast_core::script_monitor::ScriptMonitor;
 use steadfast_core::settings::Settings;
-use steadfast_core::stamp::{Stamp, UnixMillis};
+use steadfast_core::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::touched::Touched;
 
 /// The node whose gateway the tests drive.
@@ -259,6 +259,8 @@ pub struct World {
     pub machine: StateMachine,
     pub net: Net,
     pub now: u64,
+    /// Wall time minus log time in the next stamps.
+    pub wall_offset: i64,
     pub sequence: u64,
     pub deaf: bool,
 }
@@ -272,10 +274,15 @@ impl World {
     /// The same with an interpreter of the test's choice.
     pub fn with(net: Net) -> Self {
         let mut world = Self { net, ..Self::empty() };
+        world.bootstrap();
+        world
+    }
+
+    /// Applies the first entry of a cluster.
+    pub fn bootstrap(&mut self) {
         let ops =
             [encode_bootstrap(0xC1, [11, 22], &Settings::default()), encode_register(NODE, 1, "")];
-        world.entry(&ops);
-        world
+        self.entry(&ops);
     }
 
     /// A machine that has applied nothing.
@@ -284,6 +291,7 @@ impl World {
             machine: StateMachine::new(),
             net: Net::default(),
             now: START,
+            wall_offset: 0,
             sequence: 0,
             deaf: false,
         }
@@ -297,6 +305,7 @@ impl World {
             machine,
             net: Net::around(self.net.make),
             now: self.now,
+            wall_offset: self.wall_offset,
             sequence: self.sequence,
             deaf: self.deaf,
         }
@@ -315,7 +324,8 @@ impl World {
     /// Applies the next entry with this stamp time.
     pub fn stamped(&mut self, time: u64, ops: &[Vec<u8>]) -> (Heard, Applied) {
         let index = self.machine.applied_index() + 1;
-        let stamp = Stamp { time: UnixMillis(time), seed: time ^ 0x5eed };
+        let wall_offset = WallOffset(self.wall_offset);
+        let stamp = Stamp { time: UnixMillis(time), seed: time ^ 0x5eed, wall_offset };
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
         let mut heard = Heard { deaf: self.deaf, ..Heard::default() };
         let applied = self

@@ -84,9 +84,6 @@ pub struct ReplicationConfig {
     pub heartbeat_ticks: usize,
     /// Whether a leader answers reads by itself while its lease holds.
     pub lease_reads: bool,
-    /// By how much the wall clock of a new leader may be ahead of the log if no voter knows log time. Beyond that it is taken for wrong,
-    /// and the node ends.
-    pub max_clock_jump: Duration,
     /// Silence of a node after which the leader has the state give up what that node's clients wait for, and are subscribed to.
     pub session_time: Duration,
     /// What all nodes share at first, if this one founds the cluster.
@@ -240,7 +237,6 @@ impl Driver {
             heartbeat_ticks: self.config.heartbeat_ticks,
             tick: self.config.tick,
             lease_reads: self.config.lease_reads,
-            max_clock_jump: self.config.max_clock_jump,
             session_time: self.config.session_time,
             settings: self.config.settings,
             users: self.config.users.clone(),
@@ -423,7 +419,7 @@ impl Sources<'_> {
 
 impl<N: Net, C: Clock> Running<N, C> {
     fn step(&mut self, input: Input) {
-        self.node.step(self.clock.monotonic(), self.clock.wall_ms(), input);
+        self.node.step(self.clock.monotonic(), self.clock.wall_us(), input);
     }
 
     fn take(&mut self, event: Event) -> Result<(), String> {
@@ -452,6 +448,9 @@ impl<N: Net, C: Clock> Running<N, C> {
             PeerEvent::Frame { .. } if self.log.is_closed() => {}
             PeerEvent::Frame { from, frame } => {
                 let word = frame.word();
+                if let Some(reading) = frame.clock_reading() {
+                    self.step(Input::PeerClock { from, reading }); // before the vote that may make this node lead
+                }
                 if !frame.ops.is_empty() {
                     self.step(Input::Forwarded { from, ops: frame.ops });
                 }
@@ -508,11 +507,11 @@ impl<N: Net, C: Clock> Running<N, C> {
                 self.step(Input::Applied { index, passed, registered });
             }
             Some(Intake::Checkpoint(own)) => self.step(Input::Checkpoint(own)),
-            Some(Intake::Restored { index, stamp_ms, level, gateways }) => {
+            Some(Intake::Restored { index, stamp, level, gateways }) => {
                 // Also if more is to come before the node goes by it: an older copy of a member must not get a word in.
                 self.links
                     .learn(gateways.iter().map(|(node, incarnation, _)| (*node, *incarnation)));
-                self.step(Input::Restored { index, stamp_ms, level, gateways });
+                self.step(Input::Restored { index, stamp, level, gateways });
                 self.links.learn(self.node.incarnations());
             }
             // Where the log was closed it has ended for that.
@@ -635,7 +634,7 @@ impl<N: Net, C: Clock> Running<N, C> {
 
     /// Ends a turn: lets the node form entries and readies, publishes figures, carries out what the node wants.
     fn turn(&mut self) -> Result<(), String> {
-        self.node.turn(self.clock.monotonic(), self.clock.wall_ms());
+        self.node.turn(self.clock.monotonic(), self.clock.wall_us());
         self.publish_rejoin();
         self.note_divergence()?;
         self.underway.committed(self.node.committed_parcel(), self.status.commits());
@@ -688,7 +687,8 @@ impl<N: Net, C: Clock> Running<N, C> {
             self.links.set_level(level);
         }
         status.set_lease(node.lease_until());
-        status.set_log_time_ms(&self.clock, node.log_time_ms(self.clock.monotonic()));
+        let now = self.clock.monotonic();
+        status.set_time(now, node.log_time_us(now), node.wall_offset());
         if changed && node.role() == Role::Leader {
             tracing::info!("node {} leads in term {}", self.meta.node_id, node.term());
         }
@@ -707,9 +707,7 @@ impl<N: Net, C: Clock> Running<N, C> {
                 self.log.ask(LogRequest::Install { number, meta, received, hard_state })?;
             }
             Output::Send { message, word } => {
-                let to = message.to;
-                let frame = PeerFrame { raft: Some(message), ..PeerFrame::telling(word) };
-                self.links.send(to, &frame);
+                self.links.send(message.to, &PeerFrame::of_raft(message, word, &self.clock));
             }
             // On a slow link, copies of proposals that are still queued would delay the new ones.
             Output::Forward { to, is_repeat: true, .. } if self.links.has_queued_ops(to) => {}

@@ -152,7 +152,8 @@ impl Logged {
     fn follow(&mut self, entries: &[LogEntry]) {
         for entry in entries {
             self.sessions.follow(&entry.payload);
-            self.stamp_ms = self.stamp_ms.max(stamp_of(&entry.payload).unwrap_or(0));
+            self.stamp_ms =
+                self.stamp_ms.max(stamp_of(&entry.payload).map_or(0, |stamp| stamp.time.0));
         }
     }
 }

@@ -27,8 +27,6 @@ pub struct NodeConfig {
     pub tick: Duration,
     /// Whether a leader answers reads by itself while its lease holds.
     pub lease_reads: bool,
-    /// See `ReplicationConfig::max_clock_jump`.
-    pub max_clock_jump: Duration,
     /// See `ReplicationConfig::session_time`.
     pub session_time: Duration,
     /// Bytes of log after which a snapshot is taken.

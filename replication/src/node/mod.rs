@@ -4,7 +4,7 @@
 //! `tests/cluster.rs` drives three nodes over a seeded, broken network. `agreement` compares the replicas' states, `compaction` holds
 //! what concerns own snapshots, `holding` how much of the log is in memory, `level` what entries mean, `membership` who is a member,
 //! `reads` read indexes and the lease, `ready` what raft puts out, `rejoin` how a node gets a lost log back, `repair` how it replaces a
-//! diverged state, `silence` which gateways are given up.
+//! diverged state, `silence` which gateways are given up, `time` log time and wall time.
 
 mod agreement;
 mod compaction;
@@ -17,6 +17,7 @@ mod ready;
 mod rejoin;
 mod repair;
 mod silence;
+mod time;
 
 pub use config::{NodeConfig, NodeStart, Replayed};
 pub use membership::Change;
@@ -44,8 +45,9 @@ use crate::outbox::Outbox;
 use crate::read::ReadRound;
 use crate::rejoin::Rejoining;
 use crate::roster::Roster;
-use crate::session::{Sessions, stamp_of};
+use crate::session::Sessions;
 use crate::storage::SnapshotMeta;
+use crate::wall_clocks::WallClocks;
 use crate::wire::RaftMessage;
 
 /// Largest entry that the leader forms of several parcels, and largest raft message of several entries.
@@ -64,6 +66,7 @@ pub struct Node {
     config: NodeConfig,
     outputs: VecDeque<Output>,
     clock: LogClock,
+    wall_clocks: WallClocks,
     /// Sessions by the committed entries; none until a restored state has told them.
     committed: Option<Sessions>,
     /// Sessions by the whole log, while leading.
@@ -144,9 +147,7 @@ impl Node {
     pub fn new(config: NodeConfig, start: NodeStart) -> Result<Self, String> {
         let snapshot_base = start.snapshot.as_ref().map_or((0, 0), |meta| (meta.index, meta.term));
         let base = start.replayed.as_ref().map_or(snapshot_base, |replayed| replayed.last);
-        let mut clock = LogClock::default();
-        start.replayed.iter().for_each(|replayed| clock.saw_stamp(replayed.stamp_ms));
-        start.entries.iter().filter_map(|e| stamp_of(&e.payload)).for_each(|s| clock.saw_stamp(s));
+        let clock = time::log_clock_of(&start);
         let committed = (base.0 == 0).then(Sessions::default);
         if config.election_ticks < 3 {
             let text = "an election timeout has 3 ticks at the least. Nothing was changed.";
@@ -175,6 +176,7 @@ impl Node {
             config,
             outputs: VecDeque::new(),
             clock,
+            wall_clocks: WallClocks::default(),
             committed,
             admitted: None,
             gathered: Vec::new(),
@@ -269,11 +271,6 @@ impl Node {
         self.log_bytes
     }
 
-    /// Log time as far as this node can tell.
-    pub fn log_time_ms(&self, now: Duration) -> u64 {
-        self.clock.now_ms(now)
-    }
-
     /// The incarnations that gateways have registered by the committed log: (node, incarnation).
     pub fn incarnations(&self) -> impl Iterator<Item = (u64, u64)> {
         self.committed.iter().flat_map(Sessions::incarnations)
@@ -312,16 +309,17 @@ impl Node {
 
     // ---- inputs --------------------------------------------------------------------------------------------------
 
-    /// Takes one input. `now` is the monotonic clock, `wall_ms` the wall clock. A node that has said that it must stop takes none, and puts
+    /// Takes one input. `now` is the monotonic clock, `wall_us` the wall clock. A node that has said that it must stop takes none, and puts
     /// nothing out any more: whatever it still said, it has lost what makes it true.
-    pub fn step(&mut self, now: Duration, wall_ms: u64, input: Input) {
+    pub fn step(&mut self, now: Duration, wall_us: u64, input: Input) {
         if self.ended {
             return;
         }
         self.clock.step(now);
         self.abstention.step(now);
         match input {
-            Input::Tick => self.tick(now),
+            Input::Tick => self.tick(now, wall_us),
+            Input::PeerClock { from, reading } => self.wall_clocks.record(now, from, reading),
             Input::Peer { message, word } => self.peer(now, message, word),
             Input::Forwarded { from, ops } => ops.into_iter().for_each(|op| self.gather(from, op)),
             Input::Parcel { sequence, op } => self.outbox.push(sequence, op),
@@ -331,8 +329,9 @@ impl Node {
             Input::Checkpoint(own) => self.reach_checkpoint(own),
             Input::PeerState { from, report } => self.hear_report(from, report),
             Input::SnapshotsReplaced(meta) => self.snapshots_replaced(meta),
-            Input::Restored { index, stamp_ms, level, gateways } => {
-                self.restored(index, stamp_ms, Sessions::restored(level, &gateways));
+            Input::Restored { index, stamp, level, gateways } => {
+                self.clock.saw_stamp(stamp.time.0);
+                self.restored(index, Sessions::restored(level, stamp.wall_offset, &gateways));
                 self.repair_restored(index);
             }
             Input::PeerLevel { peer, incarnation, level } => {
@@ -368,11 +367,12 @@ impl Node {
                 self.raw.report_unreachable(peer);
             }
         }
-        self.note_role(now, wall_ms);
+        self.note_role(now, wall_us);
     }
 
-    fn tick(&mut self, now: Duration) {
+    fn tick(&mut self, now: Duration, wall_us: u64) {
         self.ticks += 1;
+        self.follow_wall_clocks(now, wall_us);
         let active = self.raw.raft.prs().iter().filter(|(_, progress)| progress.recent_active);
         self.heard.extend(active.map(|(id, _)| (*id, self.ticks)));
         self.steer_membership();
@@ -563,8 +563,7 @@ impl Node {
 
     /// The sessions of the snapshot, and of what was handed out while it was being restored: a leader that forgot those
     /// entries would take the gateways' next parcels for gaps, for ever.
-    fn restored(&mut self, index: u64, stamp_ms: u64, mut sessions: Sessions) {
-        self.clock.saw_stamp(stamp_ms);
+    fn restored(&mut self, index: u64, mut sessions: Sessions) {
         if index < self.raw.store().base_index() {
             return; // more is being applied without raft, or a leader's snapshot comes
         }
@@ -641,12 +640,12 @@ impl Node {
     // ---- one turn --------------------------------------------------------------------------------------------------
 
     /// Ends a turn in which inputs were stepped: forms entries, hands on parcels, and makes raft's outputs ours.
-    pub fn turn(&mut self, now: Duration, wall_ms: u64) {
+    pub fn turn(&mut self, now: Duration, wall_us: u64) {
         if self.ended {
             return;
         }
         self.end_rejoin();
-        self.note_role(now, wall_ms);
+        self.note_role(now, wall_us);
         let (leader, term) = (self.leader_id(), self.term());
         if leader != 0 {
             let is_repeat = self.outbox.is_stalled(leader, term, self.ticks);
@@ -663,10 +662,10 @@ impl Node {
             }
             self.serve_reads(now, leader, term);
         }
-        self.propose(now, wall_ms);
+        self.propose(now);
         while !self.ended && self.raw.has_ready() {
             self.ready(now);
-            self.note_role(now, wall_ms);
+            self.note_role(now, wall_us);
         }
         self.read_for_others();
         self.advance_repair();
@@ -684,7 +683,7 @@ impl Node {
     }
 
     /// Leading begins and ends what only leaders keep.
-    fn note_role(&mut self, now: Duration, wall_ms: u64) {
+    fn note_role(&mut self, now: Duration, wall_us: u64) {
         let leads = self.raw.raft.state == StateRole::Leader;
         if !leads {
             let held_back = std::mem::take(&mut self.changes.held_back);
@@ -712,9 +711,7 @@ impl Node {
         let stored = self.raw.store().from(self.handed_out + 1);
         let tail = stored.take_while(|entry| entry.index < first_unstable).chain(unstable);
         tail.filter(|entry| entry.index > self.handed_out).for_each(|e| sessions.follow(&e.data));
-        if let Err(jump) = self.clock.lead(now, wall_ms, self.config.max_clock_jump) {
-            return self.fatal(format!("{jump}."));
-        }
+        self.begin_leading_time(now, wall_us, &mut sessions);
         milestones::leads(&self.raw.raft);
         let bootstrapped = sessions.bootstrapped();
         self.admitted = Some(sessions);
@@ -730,10 +727,9 @@ impl Node {
     }
 
     /// Puts what was gathered into entries, each with one stamp.
-    fn propose(&mut self, now: Duration, wall_ms: u64) {
-        if self.admitted.is_none() || self.is_laden() {
-            return;
-        }
+    fn propose(&mut self, now: Duration) {
+        let admitted = self.admitted.as_ref().filter(|_| !self.is_laden());
+        let Some(&Sessions { wall_offset, .. }) = admitted else { return };
         if std::mem::take(&mut self.tick_wanted) && self.gathered.is_empty() {
             self.gathered.push(Bytes::from(entry::encode_tick()));
         }
@@ -746,9 +742,10 @@ impl Node {
                 batch.push(op);
             }
             self.proposals += 1;
-            let time = UnixMillis(self.clock.stamp(now, wall_ms));
+            let time = UnixMillis(self.clock.stamp(now));
             let seed = mix(self.config.seed ^ mix(self.term()) ^ self.proposals);
-            let payload = entry::encode_entry(Stamp { time, seed }, batch.iter().map(|op| &op[..]));
+            let stamp = Stamp { time, seed, wall_offset };
+            let payload = entry::encode_entry(stamp, batch.iter().map(|op| &op[..]));
             if let Err(error) = self.raw.propose(Vec::new(), payload) {
                 // Only while leadership is being handed over. The gateways send again; what was admitted here is forgotten.
                 tracing::debug!("an entry was not taken: {error}");

@@ -113,7 +113,7 @@ impl Node {
         for entry in entries {
             self.log_bytes += entry.data.len() as u64 + 32;
             if let Some(stamp) = stamp_of(&entry.data) {
-                self.clock.saw_stamp(stamp);
+                self.clock.saw_stamp(stamp.time.0);
             }
         }
         self.raw.mut_store().append(entries);

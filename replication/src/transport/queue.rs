@@ -25,8 +25,8 @@ pub(super) struct Queue {
 /// A frame in a queue. Log time does not stand still while it waits there.
 struct Queued {
     bytes: Vec<u8>,
-    /// The log time in it, and when that was so.
-    log_time: Option<(u64, Duration)>,
+    /// The log time and the wall clock in it, each 0 if it has none, and when they were read.
+    times: Option<([u64; 2], Duration)>,
 }
 
 /// Monotonic time, by the clock that log time runs by.
@@ -34,19 +34,23 @@ pub(super) type Monotonic = Rc<dyn Fn() -> Duration>;
 
 impl Queued {
     fn of(frame: &PeerFrame, monotonic: &Monotonic) -> Self {
-        let log_time = (frame.log_time_ms > 0).then(|| (frame.log_time_ms, monotonic()));
-        Self { bytes: frame.to_bytes(), log_time }
+        let times = [frame.log_time_ms, frame.wall_ms];
+        Self { bytes: frame.to_bytes(), times: (times != [0, 0]).then(|| (times, monotonic())) }
     }
 
     /// The frame as it leaves the queue now. A peer that has just started has no other word to measure this one by: were it old, it
     /// might lead by it, and locks would end before their time when log time catches up. `echo_us` lets it tell how old it may be.
     fn leave(self, monotonic: &Monotonic, echo_us: u64) -> Vec<u8> {
-        let Self { mut bytes, log_time } = self;
-        if let Some((log_time_ms, since)) = log_time {
+        let Self { mut bytes, times } = self;
+        if let Some((times, since)) = times {
             let waited_ms = monotonic().saturating_sub(since).as_millis() as u64;
-            let log_time_ms = if waited_ms > 0 { log_time_ms.saturating_add(waited_ms) } else { 0 };
+            let advance =
+                |ms: u64| if ms > 0 && waited_ms > 0 { ms.saturating_add(waited_ms) } else { 0 };
+            let [log_time_ms, wall_ms] = times.map(advance);
             // Of a field that comes twice the last one counts (protobuf, "Last One Wins"); what is 0 does not come.
-            bytes.extend(PeerFrame { log_time_ms, echo_us, ..PeerFrame::default() }.to_bytes());
+            bytes.extend(
+                PeerFrame { log_time_ms, wall_ms, echo_us, ..PeerFrame::default() }.to_bytes(),
+            );
         }
         bytes
     }
@@ -184,7 +188,7 @@ mod tests {
     fn log_time_goes_on_in_the_queue() {
         let now = Rc::new(Cell::new(Duration::from_secs(5)));
         let (queue, mut waiting) = queue(&now);
-        let old = PeerFrame { log_time_ms: 7_000, ..frame(true, b"a") };
+        let old = PeerFrame { log_time_ms: 7_000, wall_ms: 9_000, ..frame(true, b"a") };
         let silent = frame(true, b"b");
         queue.push(&old);
         queue.push(&silent);
@@ -194,7 +198,7 @@ mod tests {
             let bytes = waiting.try_next().expect("three wait");
             PeerFrame::decode(&bytes[..]).expect("it is a frame")
         };
-        assert_eq!(next(), PeerFrame { log_time_ms: 7_817, ..old.clone() });
+        assert_eq!(next(), PeerFrame { log_time_ms: 7_817, wall_ms: 9_817, ..old.clone() });
         assert_eq!(next(), silent);
         assert_eq!(next(), old, "it did not wait");
         assert_eq!(queue.raft.waiting_bytes.get(), 0);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use disk::Disk;
 use steadfast_core::entry::{self, Part};
+use steadfast_core::stamp::Stamp;
 use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::event::{Input, Output};
 use steadfast_replication::gateway::{Committed, Role};
@@ -186,7 +187,7 @@ impl World {
     }
 
     fn wall(&self, id: u64) -> u64 {
-        self.now + if self.fast_clock && id == 1 { 3_600_000 } else { 0 }
+        1000 * (self.now + if self.fast_clock && id == 1 { 3_600_000 } else { 0 })
     }
 
     /// Log time goes on at the pace of real time, whoever leads: some member always knew it. It is seen when it is applied.
@@ -347,7 +348,10 @@ impl World {
                 let gateways =
                     gateways.map(|(node, (inc, passed))| (*node, *inc, *passed)).collect();
                 let index = process.machine.index;
-                self.input(id, Input::Restored { index, stamp_ms: 0, level: 1, gateways });
+                self.input(
+                    id,
+                    Input::Restored { index, stamp: Stamp::default(), level: 1, gateways },
+                );
             }
             ToApply::Snapshot => {
                 process.encoded = Some(vec![process.machine.encode()]);

@@ -58,7 +58,7 @@ impl Clock for Still {
         Duration::ZERO
     }
 
-    fn wall_ms(&self) -> u64 {
+    fn wall_us(&self) -> u64 {
         0
     }
 }
@@ -327,7 +327,7 @@ fn frames_tell_after_what_they_left() {
         fn monotonic(&self) -> Duration {
             self.0.monotonic() + self.1
         }
-        fn wall_ms(&self) -> u64 {
+        fn wall_us(&self) -> u64 {
             0
         }
     }

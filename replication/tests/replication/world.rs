@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_core::entry::{self, Op, Part};
 use steadfast_core::settings::Settings;
+use steadfast_core::stamp::Stamp;
 use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::driver::{self, OpenError, ReplicationConfig};
 use steadfast_replication::event::{Input, Output};
@@ -42,7 +43,6 @@ pub fn node_config(node_id: u64) -> NodeConfig {
         heartbeat_ticks: 2,
         tick: Duration::from_millis(30),
         lease_reads: true,
-        max_clock_jump: Duration::from_secs(366 * 24 * 3600),
         session_time: Duration::from_secs(20),
         settings: Settings::default(),
         users: Vec::new(),
@@ -290,8 +290,8 @@ impl Clock for TestClock {
         self.0.elapsed()
     }
 
-    fn wall_ms(&self) -> u64 {
-        1_700_000_000_000 + self.0.elapsed().as_millis() as u64
+    fn wall_us(&self) -> u64 {
+        1_700_000_000_000_000 + self.0.elapsed().as_micros() as u64
     }
 }
 
@@ -348,7 +348,7 @@ impl Machine {
     fn restored(&self) -> Intake {
         let gateways = self.gateways.iter().map(|(node, (inc, passed))| (*node, *inc, *passed));
         let gateways = gateways.collect();
-        Intake::Restored { index: self.index, stamp_ms: 0, level: 1, gateways }
+        Intake::Restored { index: self.index, stamp: Stamp::default(), level: 1, gateways }
     }
 
     pub fn encode(&self) -> Bytes {
@@ -439,7 +439,6 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         election_ticks: 14,
         heartbeat_ticks: 2,
         lease_reads: true,
-        max_clock_jump: Duration::from_secs(366 * 24 * 3600),
         session_time: Duration::from_secs(20),
         settings: Settings::default(),
         users: Vec::new(),

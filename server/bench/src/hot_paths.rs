@@ -69,7 +69,7 @@ impl Node {
     }
 
     fn apply(&mut self, ops: &[Vec<u8>]) {
-        let entry = encode_entry(Stamp { time: NOW, seed: 5 }, ops.iter().map(Vec::as_slice));
+        let entry = encode_entry(Stamp::new(NOW, 5), ops.iter().map(Vec::as_slice));
         let index = self.machine.applied_index() + 1;
         let applied = self.machine.apply(index, &entry, &mut self.surroundings, &mut self.replies);
         applied.expect("the entry is well formed");
@@ -108,7 +108,7 @@ fn encode_entries(times: usize, value: &str) {
             push_command(&mut batch, 7, UnixMillis(u64::MAX), 0, &command);
         }
         let parcel = encode_parcel(1, 1, 1, Part::Whole, &batch);
-        black_box(encode_entry(Stamp { time: NOW, seed: 5 }, [&parcel[..]]));
+        black_box(encode_entry(Stamp::new(NOW, 5), [&parcel[..]]));
     }
 }
 

@@ -19,8 +19,8 @@ impl Clock for SystemClock {
     }
 
     #[allow(clippy::disallowed_methods)] // the one place
-    fn wall_ms(&self) -> u64 {
+    fn wall_us(&self) -> u64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     }
 }

@@ -8,6 +8,7 @@ use steadfast_core::commands::{
 use steadfast_core::error::ReplyError;
 use steadfast_core::number::parse_int;
 use steadfast_core::reply::Reply;
+use steadfast_core::stamp::Now;
 
 use super::LocalHandler::{self, Logged, Plain};
 use super::help::help;
@@ -309,8 +310,8 @@ fn log(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcom
         },
         _ => return Err(too_many_words("log")).into(),
     };
-    let now_ms = node.log_time().0;
-    LocalOutcome::Reply(node.acl_log().show(count as usize, now_ms))
+    let now = Now { time: node.log_time(), ..node.machine().last_stamp().now() };
+    LocalOutcome::Reply(node.acl_log().show(count as usize, now))
 }
 
 fn save(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {

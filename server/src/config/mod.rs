@@ -164,8 +164,6 @@ pub struct Config {
     pub tick: Duration,
     /// Whether a leader answers reads by itself while its lease holds.
     pub lease_reads: bool,
-    /// By how much the wall clock may be ahead of the log where nobody else knows the time.
-    pub max_clock_jump: Duration,
     /// Pause between two rounds in which all that lies on the disk is read again. No flag: the simulator makes it short.
     pub scrub_pause: Duration,
     /// The highest semantics level that is known. No flag: it is that of the release, and the simulator has releases of its own.
@@ -231,7 +229,6 @@ impl Default for Config {
             shared: BTreeMap::new(),
             tick: Duration::from_millis(50),
             lease_reads: true,
-            max_clock_jump: Duration::from_secs(366 * 24 * 3600),
             scrub_pause: Duration::from_secs(600),
             level: SEMANTICS_LEVEL,
         }
@@ -506,7 +503,6 @@ impl Config {
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: HEARTBEAT_TICKS,
             lease_reads: self.lease_reads,
-            max_clock_jump: self.max_clock_jump,
             session_time: self.session_time(),
             settings: self.shared_settings(),
             users: self.users.as_ref().map_or_else(Vec::new, |users| {

@@ -26,7 +26,6 @@ const IMPORTS: &[(&str, Import)] = &[
     ("newer", Import::Newer),
     ("no", Import::No),
 ];
-const DAY: u64 = 24 * 3600;
 
 pub(super) const fn own(
     show: fn(&Config) -> String,
@@ -429,21 +428,6 @@ pub(super) const TABLE: &[Directive] = &[
         Effect::Start(own(
             |c| c.segment_bytes.to_string(),
             |c, text| put(&mut c.segment_bytes, text),
-        )),
-    ),
-    directive(
-        "max-clock-jump",
-        Form::Number(1, 1_000_000),
-        "days by which this machine's clock may be ahead of the log when no other node says what time it is. Beyond that the clock is taken \
-         for wrong, and the node ends: the cluster's time never goes back",
-        Effect::Start(own(
-            |c| (c.max_clock_jump.as_secs() / DAY).to_string(),
-            |c, text| {
-                let mut days: u64 = 0;
-                put(&mut days, text)?;
-                c.max_clock_jump = Duration::from_secs(days * DAY);
-                Ok(())
-            },
         )),
     ),
     directive(

@@ -1,6 +1,7 @@
 //! Metrics that no Redis has: how this node stands in its cluster, and what becomes of requests. Most are read from what replication
 //! publishes, also while the event loop is busy.
 
+use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::gateway::{Role, StateHealth, Status};
 use steadfast_replication::ports::Clock;
 
@@ -12,7 +13,8 @@ pub(super) fn add_status(families: &mut Families, node: u64, status: &Status, cl
     add_place(families, node, status);
     add_state_health(families, status);
     let known = status.leader_id() != 0;
-    let ahead_ms = status.log_time_ms(clock) as i64 - clock.wall_ms() as i64;
+    let wall_ms = status.wall_offset().to_wall(UnixMillis(status.log_time_ms(clock)));
+    let ahead_ms = wall_ms as i64 - clock.wall_ms() as i64;
     for (name, help, value) in [
         ("steadfast_raft_term", "Term: it rises with each election", status.term() as f64),
         ("steadfast_raft_leader_known", "Whether this node knows who leads", flag(known)),
@@ -55,8 +57,8 @@ pub(super) fn add_status(families: &mut Families, node: u64, status: &Status, cl
             flag(status.disk_full()),
         ),
         (
-            "steadfast_log_clock_offset_seconds",
-            "Log time, by which keys expire, less this machine's clock",
+            "steadfast_clock_offset_seconds",
+            "The cluster's wall time, which TIME and EXPIREAT use, minus this machine's clock",
             ahead_ms as f64 / 1e3,
         ),
     ] {

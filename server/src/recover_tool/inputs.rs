@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use steadfast_core::stamp::Stamp;
 use steadfast_replication::storage::Salvage;
 
 use crate::adapters::FileDisk;
@@ -108,9 +109,10 @@ impl<'a> Inputs<'a> {
         committed.fold(self.source().log.reached(), u64::max)
     }
 
-    /// The highest stamp in any directory, in milliseconds.
-    pub(super) fn newest_stamp_ms(&self) -> u64 {
-        self.all.iter().map(|input| input.log.newest_stamp_ms()).max().unwrap_or(0)
+    /// The stamp with the latest log time in any directory.
+    pub(super) fn newest_stamp(&self) -> Stamp {
+        let stamps = self.all.iter().map(|input| input.log.newest_stamp());
+        stamps.max_by_key(|stamp| stamp.time).unwrap_or_default()
     }
 
     /// Why the whole log of the source may lack acknowledged writes; empty if it cannot.

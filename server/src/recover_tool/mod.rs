@@ -11,7 +11,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use steadfast_core::stamp::UnixMillis;
 
 use crate::adapters::{fill_entropy, set_up_allocator};
 use crate::logs::date;
@@ -88,12 +87,11 @@ fn recover(args: &RecoverArgs) -> Result<(), String> {
             "Warning: {refused_after_skip} later requests were refused because memory was full. Without the skip they may have succeeded."
         );
     }
-    let (keys, time) = (machine.holdings().keys, date(machine.last_stamp().time.0 / 1000));
+    let (keys, time) = (machine.holdings().keys, date(machine.last_stamp().wall_ms() / 1000));
     println!("The state at entry {to}, written on {time}, has {keys} keys.");
     confirm(&risks, args.accept_loss)?;
 
-    let newest_stamp = UnixMillis(inputs.newest_stamp_ms());
-    machine.move_to_new_cluster(random_id()?, newest_stamp, &mut NoClients);
+    machine.move_to_new_cluster(random_id()?, inputs.newest_stamp(), &mut NoClients);
     output::write(&args.output, random_id()?, &mut machine)?;
     println!(
         "Wrote {0}: node 1 of a new cluster. Keep all old nodes stopped, and start it with `steadfast server --dir {0}`.",

@@ -56,7 +56,7 @@ impl RdbWriter {
     /// Writes the head and everything in a state apart from its keys: libraries of functions, and the ACL users and shared settings, which
     /// Redis ignores and `steadfast restore` reads.
     pub fn for_state(state: &StateMachine, reads: Reads, out: &mut Vec<u8>) -> Self {
-        let mut file = Self::new(reads, state.last_stamp().time.0, out);
+        let mut file = Self::new(reads, state.last_stamp().wall_ms(), out);
         for (name, value) in state.settings().all() {
             file.fact("steadfast-setting", format!("{name} {value}").as_bytes(), out);
         }

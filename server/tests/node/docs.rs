@@ -21,7 +21,8 @@ after the read came, or the leader under its lease.
 A **write** goes through the log and is applied on every node. **Node** commands are about the connection or the node that was
 asked, never enter the log and can't be called from scripts, but for SELECT.
 
-All times are log time, which follows the leader's wall clock at a bounded rate. Reads and writes can also answer
+TTLs count in log time; dates and `TIME` are the cluster's wall time, which follows the clocks of a majority.
+Reads and writes can also answer
 `CLUSTERDOWN`, `TRYAGAIN`, `LOADING` or `UNKNOWN`: see [consistency.md](consistency.md). Commands of Redis 7.4 that are not there, and why,
 are at the end; they answer `ERR unknown command` or `ERR unknown subcommand`.
 ";
@@ -217,7 +218,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("SET", "IFEQ, IFNE, IFDEQ and IFDNE are of Redis 8.4"),
     ("SRANDMEMBER", REPEATED),
     ("SSCAN", "a large set is in another order, which is the same on every node"),
-    ("TIME", "is log time; answered also without a quorum"),
+    ("TIME", "is the cluster's wall time, which may step back; answered also without a quorum"),
     ("TOUCH", "there is no access time to touch: it counts keys"),
     ("UNLINK", "is DEL"),
     (

@@ -95,24 +95,35 @@ pub(crate) fn refusal(arguments: &[&str]) -> String {
 pub(crate) struct Node {
     pub(crate) port: u16,
     arguments: Vec<String>,
+    environment: Vec<(&'static str, PathBuf)>,
     child: Child,
 }
 
 impl Node {
     /// Starts a node on a port of its own; `more` are further arguments.
     pub(crate) fn start(dir: &Path, more: &[&str]) -> Self {
+        Self::start_in(Vec::new(), dir, more)
+    }
+
+    /// Starts a node with these environment variables, which it keeps across restarts.
+    pub(crate) fn start_in(
+        environment: Vec<(&'static str, PathBuf)>,
+        dir: &Path,
+        more: &[&str],
+    ) -> Self {
         let port = free_port();
         let mut arguments = vec!["server".to_owned(), "--port".to_owned(), port.to_string()];
         arguments.push("--dir".to_owned());
         arguments.push(dir.display().to_string());
         arguments.extend(more.iter().map(|&word| word.to_owned()));
-        let child = Self::spawn(&arguments);
-        Self { port, arguments, child }
+        let child = Self::spawn(&arguments, &environment);
+        Self { port, arguments, environment, child }
     }
 
-    fn spawn(arguments: &[String]) -> Child {
+    fn spawn(arguments: &[String], environment: &[(&str, PathBuf)]) -> Child {
         let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
         steadfast(&words)
+            .envs(environment.iter().cloned())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
@@ -134,7 +145,7 @@ impl Node {
     pub(crate) fn restart_once_with(&mut self, more: &[&str]) {
         let more = more.iter().map(|&word| word.to_owned());
         let arguments: Vec<String> = self.arguments.iter().cloned().chain(more).collect();
-        self.child = Self::spawn(&arguments);
+        self.child = Self::spawn(&arguments, &self.environment);
     }
 
     /// What it says on standard error when it must refuse to start again.

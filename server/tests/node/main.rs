@@ -8,6 +8,7 @@ mod busy;
 mod certificates;
 mod client_budget;
 mod clients;
+mod clocks;
 mod cluster;
 mod discovery;
 mod disks;

@@ -275,7 +275,7 @@ fn directory_with(entries: &[(u64, Vec<Vec<u8>>)]) -> TempDir {
     let bootstrap = entry::encode_bootstrap(7, [1, 2], &Settings::default());
     let first = (entries[0].0, vec![bootstrap, entry::encode_register(1, 1, "")]);
     let entries = (1..).zip(std::iter::once(&first).chain(entries)).map(|(index, (time, ops))| {
-        let stamp = Stamp { time: UnixMillis(*time), seed: index };
+        let stamp = Stamp::new(UnixMillis(*time), index);
         let payload = entry::encode_entry(stamp, ops.iter().map(Vec::as_slice)).into();
         LogEntry { index, term: 1, kind: 0, payload }
     });

@@ -1,5 +1,6 @@
 //! Three nodes as processes.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use steadfast_core::reply::Reply;
@@ -15,6 +16,14 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts them; `more` are further arguments of each.
     pub(crate) fn start(more: &[&str]) -> Self {
+        Self::start_in(|_| Vec::new(), more)
+    }
+
+    /// Starts them, each with the environment variables for its position.
+    pub(crate) fn start_in(
+        environment: impl Fn(usize) -> Vec<(&'static str, PathBuf)>,
+        more: &[&str],
+    ) -> Self {
         let members: Vec<String> =
             (1..=3).map(|id| format!("{id}=127.0.0.1:{}", free_port())).collect();
         let members = members.join(",");
@@ -24,7 +33,7 @@ impl Cluster {
                 let id = (at + 1).to_string();
                 let mut arguments = vec!["--node-id", &id, "--cluster", &members];
                 arguments.extend(more);
-                Node::start(dirs[at].path(), &arguments)
+                Node::start_in(environment(at), dirs[at].path(), &arguments)
             })
             .collect();
         Self { nodes, dirs }

@@ -57,6 +57,7 @@ pub const JUDGES: &[Judge] = &[
     judge("limiter-window"),
     judge("limiter-stuck"),
     judge("log-time"),
+    judge("wall-time"),
     judge("messages"),
     judge("copies"),
     judge("silence"),

@@ -4,8 +4,8 @@
 use steadfast_core::canary::Canary;
 
 use super::{
-    COVERAGE, Entry, Planted, TWINS, clients, copies, disk, fields, memory, messages, queues,
-    snapshots, streams,
+    COVERAGE, Entry, Planted, TWINS, clients, clocks, copies, disk, fields, memory, messages,
+    queues, snapshots, streams,
 };
 
 /// All planted bugs.
@@ -127,7 +127,7 @@ pub const ALL: &[Entry] = &[
     Entry::new(
         "clock-ahead",
         Planted::ClockAhead,
-        "the clock of a node that is said to be kept in time is a second ahead",
+        "clocks that are said to be kept in time are a second ahead",
         &["log-time"],
     ),
     Entry::new(
@@ -565,6 +565,10 @@ pub const ALL: &[Entry] = &[
         &["log-time", "lock-kept"],
     )
     .found_in("paused-newcomer", 600),
+    clocks::KEYS_EXPIRE_BY_WALL_TIME,
+    clocks::MINORITY_STEPS_WALL_TIME,
+    clocks::WALL_TIME_NEVER_STEPS,
+    clocks::DOWNTIME_BY_OWN_CLOCK,
     // ---- what commands do --------------------------------------------------------------------------------------------
     Entry::new(
         "latest-ignored",

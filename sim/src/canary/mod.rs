@@ -5,6 +5,7 @@ use steadfast_core::canary::{self, Canary};
 
 mod begin;
 mod clients;
+mod clocks;
 mod copies;
 mod disk;
 mod fields;
@@ -46,7 +47,7 @@ pub enum Planted {
     BlindToStaleReads,
     /// The witness sees nothing, and transactions go into the log in pieces.
     BlindToPieces,
-    /// The first node's wall clock is a second ahead of the others.
+    /// All wall clocks are a second ahead.
     ClockAhead,
     /// A judge takes what was left open for not applied.
     UnknownAsRefused,

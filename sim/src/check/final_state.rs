@@ -23,6 +23,8 @@ pub fn items(machine: &StateMachine) -> Items {
         ReadOutcome::AwaitStamp(_) => None,
     };
     let Some(Reply::Array(keys)) = read(&[b"KEYS", b"*"]) else { return Items::new() };
+    let end_in =
+        |reply: &Reply<'_>| Some(machine.last_stamp().wall_offset.to_log(date_in(reply)?).0);
     let mut items = Items::new();
     for key in keys {
         let Reply::Bulk(key) = key else { continue };
@@ -53,7 +55,7 @@ pub fn items(machine: &StateMachine) -> Items {
     items
 }
 
-fn end_in(reply: &Reply<'_>) -> Option<u64> {
+fn date_in(reply: &Reply<'_>) -> Option<u64> {
     if let Reply::Int(at) = reply { u64::try_from(*at).ok() } else { None } // -1: none
 }
 

@@ -2,7 +2,8 @@
 //! time and never far behind it: a log clock that lags and then jumps forward, as at a failover, would end locks before their time.
 //!
 //! Where wall clocks say anything, log time still runs at the pace of the leaders' monotonic clocks: a wall clock that jumps moves it
-//! by no more than the slewing rate. That holds within a term. From one to the next it holds as well if no node started twice, for
+//! by no more than the slewing rate, also when wall time steps, so no step shortens a TTL.
+//! That holds within a term. From one to the next it holds as well if no node started twice, for
 //! whoever has been there knows log time from others; but a leader whose machine stood still with its clocks lags from then on, and
 //! whoever leads next need not; and where words about log time were long on their way, a new leader's wall clock counts for as much.
 //!
@@ -71,6 +72,12 @@ impl Clocks {
         };
         let late_ms = plan.faults.iter().filter(delays).map(|fault| fault.lasts_ms).max();
         Self::Wild { new_leader_ms: WAY_MS + stood_still_ms + late_ms.unwrap_or(0) }
+    }
+
+    /// How far log time may be ahead of real time at a moment, after so many terms, in milliseconds.
+    pub fn gain_max_ms(self, at: Duration, terms: u64) -> u64 {
+        let each_term = if let Self::Wild { new_leader_ms } = self { new_leader_ms } else { 0 };
+        at.as_millis() as u64 * FAST_HUNDREDTHS / 100 + LAG_MS + terms * each_term
     }
 
     /// Whether real time has a say.
@@ -203,10 +210,8 @@ mod tests {
         let (mut log, mut sent) = (BTreeMap::new(), BTreeMap::new());
         for (index, (stamp, asked, applied)) in (1..).zip(entries) {
             let time = UnixMillis(EPOCH_MS.saturating_add_signed(*stamp));
-            let payload = entry::encode_entry(
-                Stamp { time, seed: 0 },
-                [&entry::encode_register(1, 1, "")[..]],
-            );
+            let payload =
+                entry::encode_entry(Stamp::new(time, 0), [&entry::encode_register(1, 1, "")[..]]);
             let applied_at = Duration::from_millis(*applied);
             log.insert(index, LogRecord { term: 1, payload, digest: 0, revision: 0, applied_at });
             sent.insert(index, Duration::from_millis(*asked));
@@ -222,7 +227,7 @@ mod tests {
             for (index, ((stamp, term), start)) in (1..).zip(entries.iter().zip(starts)) {
                 let time = UnixMillis(EPOCH_MS.saturating_add_signed(*stamp));
                 let register = entry::encode_register(1, *start, "");
-                let payload = entry::encode_entry(Stamp { time, seed: 0 }, [&register[..]]);
+                let payload = entry::encode_entry(Stamp::new(time, 0), [&register[..]]);
                 let applied_at = Duration::from_millis(index * 100);
                 let record = LogRecord { term: *term, payload, digest: 0, revision: 0, applied_at };
                 log.insert(index, record);

@@ -15,6 +15,7 @@ pub mod refusals;
 pub mod room;
 pub mod service;
 pub mod silence;
+pub mod wall_time;
 pub mod witness;
 
 use std::borrow::Cow;

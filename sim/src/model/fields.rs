@@ -110,7 +110,7 @@ impl Model {
                 continue;
             };
             self.set(&item, value, &[]);
-            let left = number(at).unwrap_or(0) - self.stamp as i64;
+            let left = number(at).unwrap_or(0) - self.wall_ms();
             self.expire(&item, left.to_string().as_bytes(), 1, &[]);
         }
         Value::Int(1)
@@ -122,7 +122,7 @@ impl Model {
         let time = number(time).unwrap_or(0);
         let ms = match name {
             b"HEXPIRE" => time * 1000,
-            b"HPEXPIREAT" => time - self.stamp as i64,
+            b"HPEXPIREAT" => time - self.wall_ms(),
             _ => time,
         };
         let expire = |item: &[u8]| {

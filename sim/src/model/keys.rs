@@ -20,7 +20,9 @@ impl Model {
             },
             (b"PEXPIRETIME", [key]) => Value::Int(match self.items.get(*key) {
                 None => -2,
-                Some(item) => item.deadline.map_or(-1, |deadline| deadline as i64),
+                Some(item) => {
+                    item.deadline.map_or(-1, |deadline| deadline as i64 + self.wall_offset)
+                }
             }),
             (b"TYPE", [key]) => {
                 let there = self.items.contains_key(*key);

@@ -94,6 +94,10 @@ pub struct Model {
     caller: Option<ConnectionId>,
     gateways: BTreeMap<u64, Gateway>,
     stamp: u64,
+    /// Wall time minus `stamp`.
+    wall_offset: i64,
+    /// That offset from each index on at which it changed.
+    wall_offsets: BTreeMap<u64, i64>,
     position: Position,
     /// Stamp after each index.
     stamps: BTreeMap<u64, u64>,
@@ -144,6 +148,9 @@ impl Model {
             let wrong = |error: entry::EntryError| format!("entry {index}: {error}");
             let (stamp, ops) = entry::decode_entry(payload).map_err(wrong)?;
             self.stamp = self.stamp.max(stamp.time.0);
+            if std::mem::replace(&mut self.wall_offset, stamp.wall_offset.0) != self.wall_offset {
+                self.wall_offsets.insert(index, self.wall_offset);
+            }
             self.end_keys();
             self.time_out(&mut executed);
             for op in ops {
@@ -415,7 +422,8 @@ impl Model {
         };
         let Value::Int(answer) = reply else { return false };
         if name.ends_with(b"PEXPIRETIME") {
-            return *answer == deadline as i64;
+            let offset = self.wall_offsets.range(..=index).next_back().map_or(0, |(_, ms)| *ms);
+            return *answer == deadline as i64 + offset;
         }
         // The clock has gone on since the entry, but not further than real time.
         let latest = real.map_or(u64::MAX, |real| real.to_ms);
@@ -427,6 +435,11 @@ impl Model {
             _ => ms,
         };
         (rounded(least)..=rounded(most)).contains(answer)
+    }
+
+    /// Wall time of the last entry.
+    fn wall_ms(&self) -> i64 {
+        self.stamp as i64 + self.wall_offset
     }
 
     /// The last stamp up to an entry.

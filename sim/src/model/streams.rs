@@ -49,9 +49,10 @@ impl Model {
     pub(super) fn stream_command(&mut self, name: &[u8], words: &[&[u8]]) -> Value {
         match (name, words) {
             (b"XADD", [key, b"*", fields @ ..]) => {
+                let wall_ms = self.wall_ms() as u64;
                 let stream = self.streams.entry(key.to_vec()).or_default();
                 let next = (stream.last.0, stream.last.1 + 1);
-                stream.last = next.max((self.stamp, 0));
+                stream.last = next.max((wall_ms, 0));
                 let entry = Value::Array(vec![shown(stream.last), bulks(fields)]);
                 stream.entries.insert(stream.last, entry);
                 let answer = shown(stream.last);

@@ -142,9 +142,9 @@ impl Clock for SimClock {
         self.read(turmoil::sim_elapsed().unwrap_or_default())
     }
 
-    fn wall_ms(&self) -> u64 {
+    fn wall_us(&self) -> u64 {
         let stray = if self.hands().strays { stray_ms() } else { 0 };
-        self.wall_ms_at(turmoil::sim_elapsed().unwrap_or_default()) + stray
+        (self.wall_ms_at(turmoil::sim_elapsed().unwrap_or_default()) + stray) * 1000
     }
 }
 

@@ -302,6 +302,16 @@ pub const ALL: &[Scenario] = &[
         plan: clock_jump::plan,
     },
     Scenario {
+        name: "clock-step",
+        story: "the clocks of a majority are set by minutes or hours; wall time follows them, and TTLs do not change",
+        plan: clock_jump::majority_steps,
+    },
+    Scenario {
+        name: "wrong-clock",
+        story: "one clock of three is hours off while leaders change and all nodes lose power; the cluster's time ignores it",
+        plan: clock_jump::one_is_wrong,
+    },
+    Scenario {
         name: "expiry-handover",
         story: "fast and slow clocks, at the limits of what is kept in time, take log time over from each other",
         plan: expiry_handover::plan,

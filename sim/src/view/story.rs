@@ -13,7 +13,7 @@ use crate::trace::{What, Who};
 const OFTEN: usize = 3;
 
 /// Each check in plain English.
-const CHECKS: [(&str, &str); 26] = [
+const CHECKS: [(&str, &str); 27] = [
     ("durability", "an acknowledged write is not in the log"),
     ("one-log", "the nodes do not share one log"),
     ("equal-state", "nodes that applied the same entries hold different states"),
@@ -28,6 +28,7 @@ const CHECKS: [(&str, &str); 26] = [
     ("stale-read", "a read shows a state older than what was acknowledged before it"),
     ("linearizable", "no order of the operations explains what the clients saw"),
     ("log-time", "the log's time strays from real time"),
+    ("wall-time", "the cluster's time does not follow the clocks of a majority"),
     ("incarnations", "the incarnation of a start is not above those before it"),
     ("protocol", "a server said what the protocol does not allow"),
     ("final-state", "a node ends with another content than the log's"),

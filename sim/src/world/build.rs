@@ -24,6 +24,7 @@ use super::stops::IN_ORDER;
 use super::{NodeHandle, World};
 use crate::canary::Planted;
 use crate::check::promise::Promises;
+use crate::check::wall_time::ClockHistory;
 use crate::client::{Client, Notebook};
 use crate::draw::Draws;
 use crate::evidence::NodeObserver;
@@ -110,6 +111,7 @@ impl World<'_> {
             spoilt: BTreeMap::new(),
             backups: Vec::new(),
             happened: Happened::default(),
+            clock_history: ClockHistory::default(),
         };
         world.note(plan.to_string());
         world
@@ -199,11 +201,11 @@ fn shared_settings(head: &Head) -> BTreeMap<&'static str, String> {
     if head.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() }
 }
 
-/// A node's clock, with what is planted in the first one's.
+/// A node's clock, with its planted bug.
 fn clock_of(id: u64, plan: ClockPlan, planted: Option<Planted>) -> SimClock {
-    let is = |bug| planted == Some(bug) && id == 1;
-    let ahead_ms = if is(Planted::ClockAhead) { AHEAD_MS } else { 0 };
-    SimClock::new(plan.drift_ppm, plan.skew_ms + ahead_ms).straying(is(Planted::MachineTime))
+    let strays = planted == Some(Planted::MachineTime) && id == 1;
+    let ahead_ms = if planted == Some(Planted::ClockAhead) { AHEAD_MS } else { 0 };
+    SimClock::new(plan.drift_ppm, plan.skew_ms + ahead_ms).straying(strays)
 }
 
 fn network<'a>(head: &Head) -> Sim<'a> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::World;
 use crate::check::Violation;
+use crate::check::log_time::Clocks;
 use crate::panics;
 use crate::workload::Shared;
 
@@ -37,6 +38,7 @@ impl World<'_> {
                 shared.abandoned = self.lost();
             }
             self.look_after(now);
+            self.sample_clocks(now);
             let panicked = panics::take().into_iter();
             self.broken.extend(panicked.map(|text| Violation::new("no-panic", text)));
             if self.found(shared) {
@@ -58,6 +60,23 @@ impl World<'_> {
                 return vec![self.stuck(&shared.borrow(), clients)];
             }
         }
+    }
+
+    /// Records the wall clocks for as long as the first members are the voters.
+    fn sample_clocks(&mut self, now: Duration) {
+        if self.changes_wanted > 0 || !self.clock_history.is_due(now) {
+            return;
+        }
+        let voters = || self.nodes.iter().filter(|node| self.members.contains(&node.id));
+        let clocks_ms: Vec<u64> = voters().map(|node| node.clock.wall_ms_at(now)).collect();
+        let all_run = voters().all(|node| node.down_until.is_none() && node.leaving.is_none());
+        let is_healthy = all_run && self.faults.is_empty() && self.spoilt.is_empty();
+        self.clock_history.record(now, &clocks_ms, is_healthy);
+    }
+
+    pub(super) fn check_wall_time(&mut self) {
+        let log = &self.notebook.evidence.borrow().log;
+        self.broken.extend(self.clock_history.check(log, Clocks::of(&self.plan)));
     }
 
     fn found(&self, shared: &Rc<RefCell<Shared>>) -> bool {

@@ -14,6 +14,7 @@ use turmoil::Sim;
 use crate::canary::Planted;
 use crate::check::log_time::Clocks;
 use crate::check::promise::Promises;
+use crate::check::wall_time::ClockHistory;
 use crate::check::{
     Opinions, Violation, directions, divergence, final_state, memory, messages, quiet, refusals,
     room, service, silence, witness,
@@ -132,6 +133,7 @@ struct World<'a> {
     /// Old copies of disks, when they are put back, where, and how.
     backups: Vec<(Duration, usize, SharedPlatter, Back)>,
     happened: Happened,
+    clock_history: ClockHistory,
 }
 
 /// Runs a plan, with a bug planted or without.
@@ -154,6 +156,7 @@ pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
     world.hold_to_promises();
     world.judge_room();
     world.judge_memory();
+    world.check_wall_time();
     world.judge_silence(shared.borrow().silent.as_deref().unwrap_or_default());
     // The nearer to the cause, the earlier in the list.
     let mut violations = std::mem::take(&mut world.broken);

@@ -89,7 +89,7 @@ impl Log {
     }
 
     fn append(&mut self, op: &[u8]) {
-        let stamp = Stamp { time: UnixMillis(self.stamp), seed: 0 };
+        let stamp = Stamp::new(UnixMillis(self.stamp), 0);
         let payload = entry::encode_entry(stamp, [op]);
         let index = self.machine.applied_index() + 1;
         let applied =

@@ -58,7 +58,7 @@ impl Logged {
     }
 
     fn apply(&mut self, op: &[u8]) -> Option<Value> {
-        let stamp = Stamp { time: UnixMillis(self.now_ms), seed: 0 };
+        let stamp = Stamp::new(UnixMillis(self.now_ms), 0);
         self.index += 1;
         let payload = entry::encode_entry(stamp, [op]);
         let executed = self.model.apply(self.index, &payload, self.index).expect("it decodes");

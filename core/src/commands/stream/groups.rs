@@ -15,6 +15,7 @@ use crate::error::{ReplyError, Result};
 use crate::events::Class;
 use crate::number::{int_bytes, parse_int};
 use crate::reply::Reply;
+use crate::stamp::Now;
 
 /// Entries that XAUTOCLAIM looks at for each that it may claim.
 const LOOKED_AT: usize = 10;
@@ -370,7 +371,7 @@ fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let words = args.rest();
     tx.view().work().search(SEARCHES * words.len());
     let ids: Vec<Id> = words.iter().map_while(|word| id(word).ok()).collect();
-    let last = claim.options(&words[ids.len()..])?;
+    let last = claim.options(&words[ids.len()..], tx.present())?;
     refuse_repetition(ids.iter(), || {
         let entry = |id: &Id| stream.and_then(|stream| stream.get(*id));
         let fields = ids.iter().filter_map(entry).flat_map(Entry::fields);
@@ -399,7 +400,7 @@ fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 impl Claim<'_> {
     /// Reads what stands behind the ids; answers the last id that the group is to have been given at least.
-    fn options(&mut self, words: &[&[u8]]) -> Result<Id> {
+    fn options(&mut self, words: &[&[u8]], now: Now) -> Result<Id> {
         let (mut words, mut last) = (words.iter().copied(), Id::MIN);
         while let Some(word) = words.next() {
             let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
@@ -417,10 +418,12 @@ impl Claim<'_> {
                 Some(())
             } else if is("IDLE") {
                 let idle = number("ERR Invalid IDLE option argument for XCLAIM")?;
-                idle.map(|idle| self.at = self.sane((self.now as i64).saturating_sub(idle)))
+                idle.map(|idle| {
+                    self.at = Self::sane((now.wall_ms() as i64).saturating_sub(idle), now)
+                })
             } else if is("TIME") {
                 let at = number("ERR Invalid TIME option argument for XCLAIM")?;
-                at.map(|at| self.at = self.sane(at))
+                at.map(|at| self.at = Self::sane(at, now))
             } else if is("RETRYCOUNT") {
                 let count = number("ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
                 count.map(|count| self.deliveries = u64::try_from(count).ok())
@@ -437,9 +440,9 @@ impl Claim<'_> {
         Ok(last)
     }
 
-    /// A time that is to come, or never was, is now: clients count by clocks of their own.
-    fn sane(&self, at: i64) -> u64 {
-        u64::try_from(at).ok().filter(|at| *at <= self.now).unwrap_or(self.now)
+    /// The log time of a Unix time. A time that is to come, or never was, is now: clients count by clocks of their own.
+    fn sane(at: i64, now: Now) -> u64 {
+        u64::try_from(at).map_or(now.time, |at| now.wall_offset.to_log(at).min(now.time)).0
     }
 }
 

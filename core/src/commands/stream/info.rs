@@ -13,6 +13,7 @@ use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::reply::Reply;
+use crate::stamp::UnixMillis;
 
 /// Entries in a node of Redis's, which counts them.
 const NODE_ENTRIES: usize = 100;
@@ -219,7 +220,7 @@ fn full_group<'a>(
     let pending = ledger.pending_from(group, Id::MIN).take(count);
     let pending = pending.take_while(|_| view.budget().admits(ENTRY_BYTES)).map(|pending| {
         let owner = Reply::bulk(ledger.owner(group, &pending));
-        let [id, at, times] = delivery(&pending);
+        let [id, at, times] = delivery(view, &pending);
         Reply::Array([id, owner, at, times].into())
     });
     let consumers = ledger.consumers(group).take_while(|_| view.budget().admits(ABOUT_BYTES));
@@ -230,11 +231,11 @@ fn full_group<'a>(
             .take(count)
             .take_while(|_| view.budget().admits(ENTRY_BYTES));
         let owned = owned.filter_map(|id| ledger.pending(group, id));
-        let owned = owned.map(|pending| Reply::Array(delivery(&pending).into()));
+        let owned = owned.map(|pending| Reply::Array(delivery(view, &pending).into()));
         Reply::Map(fields([
             ("name", Reply::bulk(name)),
-            ("seen-time", int(consumer.seen)),
-            ("active-time", consumer.active.map_or(Reply::Int(-1), int)),
+            ("seen-time", date(view, consumer.seen)),
+            ("active-time", consumer.active.map_or(Reply::Int(-1), |at| date(view, at))),
             ("pel-count", Reply::Int(ledger.owned_count(&consumer) as i64)),
             ("pending", Reply::Array(owned.collect())),
         ]))
@@ -258,6 +259,12 @@ fn full_group<'a>(
     Reply::Map(about)
 }
 
-fn delivery(pending: &Pending) -> [Reply<'static>; 3] {
-    [show(pending.id), int(pending.at), int(pending.deliveries)]
+fn delivery(view: &View<'_>, pending: &Pending) -> [Reply<'static>; 3] {
+    let at = if pending.is_given_back() { int(pending.at) } else { date(view, pending.at) };
+    [show(pending.id), at, int(pending.deliveries)]
+}
+
+/// An instant of log time as a Unix time.
+fn date(view: &View<'_>, at: u64) -> Reply<'static> {
+    int(view.wall_offset().to_wall(UnixMillis(at)))
 }

@@ -209,7 +209,7 @@ fn xadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         let text = "ERR The stream has exhausted the last possible ID, unable to add more items";
         return Err(ReplyError::fixed(text));
     }
-    let id = asked.behind(last, tx.now()).ok_or(ReplyError::fixed(
+    let id = asked.behind(last, tx.present().wall_ms()).ok_or(ReplyError::fixed(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
     let groups = options.groups(&tx.view(), stream, Some(id))?;

@@ -9,7 +9,6 @@ use crate::collections::{Group, Stream};
 use crate::commands::args::Args;
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
-use crate::stamp::UnixMillis;
 
 /// Rough trimming takes so many entries at once, or none: as many as Redis has in a node (`stream-node-max-entries`).
 const AT_ONCE: usize = 100;
@@ -59,9 +58,9 @@ impl AskedId {
     }
 
     /// The id itself, behind the last one; none if it is not behind that.
-    pub(super) fn behind(self, last: Id, now: UnixMillis) -> Option<Id> {
+    pub(super) fn behind(self, last: Id, wall_ms: u64) -> Option<Id> {
         match self {
-            Self::Next if now.0 > last.ms => Some(Id { ms: now.0, seq: 0 }),
+            Self::Next if wall_ms > last.ms => Some(Id { ms: wall_ms, seq: 0 }),
             Self::Next => last.next(),
             Self::Of(ms) if ms == last.ms => last.next().filter(|next| next.ms == ms),
             Self::Of(ms) => Some(Id { ms, seq: 0 }).filter(|id| *id > last),

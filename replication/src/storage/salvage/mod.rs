@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use raft::eraftpb::ConfChangeType;
 
+use steadfast_core::stamp::Stamp;
+
 use super::files::{read_front, read_part};
 use super::log_end::{self, LogEnd};
 use super::record::{HEADER_BYTES, SegmentHeader};
@@ -165,9 +167,9 @@ impl<D: Disk> Salvage<D> {
         }
     }
 
-    /// The highest stamp of any readable entry, in milliseconds.
-    pub fn newest_stamp_ms(&self) -> u64 {
-        self.log.newest_stamp_ms
+    /// The stamp with the latest log time of any readable entry.
+    pub fn newest_stamp(&self) -> Stamp {
+        self.log.newest_stamp
     }
 
     /// The index of the newest intact snapshot; 0 if there is none.

@@ -6,6 +6,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
+use steadfast_core::stamp::Stamp;
+
 use super::Position;
 use crate::ports::{Disk, File};
 use crate::session::stamp_of;
@@ -89,8 +91,8 @@ pub(super) struct LogScan {
     pub(super) reached: Position,
     /// The highest commit index in a record.
     pub(super) commit: u64,
-    /// The highest stamp of an entry, in milliseconds.
-    pub(super) newest_stamp_ms: u64,
+    /// The stamp with the latest log time.
+    pub(super) newest_stamp: Stamp,
     /// One sentence for each damaged location.
     pub(super) damage: Vec<String>,
     /// The number of the last intact record.
@@ -244,8 +246,11 @@ impl LogScan {
             }
             run.push(entry);
         }
-        if entry.kind == 0 {
-            self.newest_stamp_ms = self.newest_stamp_ms.max(stamp_of(&entry.payload).unwrap_or(0));
+        if entry.kind == 0
+            && let Some(stamp) = stamp_of(&entry.payload)
+            && stamp.time >= self.newest_stamp.time
+        {
+            self.newest_stamp = stamp;
         }
         self.reached = Position { term: entry.term, index: entry.index };
         self.link = Link::Intact;

@@ -1,0 +1,130 @@
+//! Checks the cluster's wall time against the nodes' clocks. While only a minority of clocks has ever been wrong, log time is not ahead of
+//! real time, even after all nodes were down, and no step moves wall time away from real time. When the clocks of a majority agree and
+//! nothing else is broken, wall time converges to them. `log_time` and the model check that a step leaves TTLs alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use steadfast_core::entry;
+use steadfast_core::stamp::Stamp;
+
+use crate::check::Violation;
+use crate::check::log_time::{Clocks, real_ms};
+use crate::evidence::LogRecord;
+
+const SAMPLE_EVERY: Duration = Duration::from_millis(100);
+/// Clocks that are no further apart agree, and one that is no further from real time is right.
+const AGREEMENT_MS: i64 = 100;
+/// How long a majority must have agreed, under one leader, before wall time must have followed.
+const SETTLED_AFTER: Duration = Duration::from_millis(2500);
+/// How far wall time may then be from those clocks. It includes the time from a stamp until its entry is applied.
+const CONVERGED_MS: i64 = 1000;
+
+/// What the wall clocks of the voters showed during a run in which the members did not change.
+#[derive(Debug, Default)]
+pub struct ClockHistory {
+    samples: BTreeMap<Duration, Sample>,
+    /// Nodes whose clocks have been wrong, by position.
+    wrong: BTreeSet<usize>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    is_minority_wrong: bool,
+    /// Since when a majority has agreed with no other fault present, and how far it is ahead of real time.
+    agreement: Option<(Duration, i64)>,
+}
+
+impl ClockHistory {
+    /// Whether it is time for another sample.
+    pub fn is_due(&self, now: Duration) -> bool {
+        self.samples.last_key_value().is_none_or(|(at, _)| now >= *at + SAMPLE_EVERY)
+    }
+
+    /// Records the wall clock of each voter, and whether the cluster is free of other faults.
+    pub fn record(&mut self, now: Duration, clocks_ms: &[u64], is_healthy: bool) {
+        let mut errors: Vec<i64> =
+            clocks_ms.iter().map(|ms| *ms as i64 - real_ms(now) as i64).collect();
+        let wrong = errors.iter().enumerate().filter(|(_, error)| error.abs() > AGREEMENT_MS);
+        self.wrong.extend(wrong.map(|(at, _)| at));
+        errors.sort_unstable();
+        let majority = errors.len() / 2 + 1;
+        let agreed = errors.windows(majority).find_map(|window| {
+            let (first, last) = (*window.first()?, *window.last()?);
+            (is_healthy && last - first <= AGREEMENT_MS).then_some(first)
+        });
+        let before = self.samples.last_key_value().and_then(|(_, sample)| sample.agreement);
+        let agreement = agreed.map(|error| {
+            before
+                .filter(|(_, known)| (known - error).abs() <= AGREEMENT_MS)
+                .unwrap_or((now, error))
+        });
+        let is_minority_wrong = errors.len() - self.wrong.len() >= majority;
+        self.samples.insert(now, Sample { is_minority_wrong, agreement });
+    }
+
+    /// The first stamp that contradicts the clocks.
+    pub fn check(&self, log: &BTreeMap<u64, LogRecord>, clocks: Clocks) -> Option<Violation> {
+        let (mut terms, mut last) = (BTreeMap::new(), Stamp::default());
+        log.iter().find_map(|(index, record)| {
+            let (stamp, _) = entry::decode_entry(&record.payload).ok()?;
+            let (at, before) = (record.applied_at, std::mem::replace(&mut last, stamp));
+            let led_since = *terms.entry(record.term).or_insert(at);
+            // The sample after the entry has seen every change of a clock that can have reached it.
+            let (_, sample) = self.samples.range(at..).next()?;
+            let gain_max = clocks.gain_max_ms(at, terms.len() as u64) as i64;
+            let ahead = stamp.time.0 as i64 - real_ms(at) as i64;
+            let (error, error_before) = (ahead + stamp.wall_offset.0, ahead + before.wall_offset.0);
+            let settled =
+                sample.agreement.filter(|(since, _)| at >= led_since.max(*since) + SETTLED_AFTER);
+            let text = if sample.is_minority_wrong && ahead > gain_max {
+                format!("a minority of clocks has put log time {ahead} ms ahead")
+            } else if sample.is_minority_wrong && error.abs() > error_before.abs() + gain_max {
+                format!(
+                    "a minority of clocks has stepped wall time, which is now off by {error} ms"
+                )
+            } else {
+                let off = settled
+                    .map(|(_, agreed)| error - agreed)
+                    .filter(|off| off.abs() > CONVERGED_MS)?;
+                format!("wall time is still {off} ms from the clocks of a majority")
+            };
+            Some(Violation::new("wall-time", format!("entry {index}: {text}")))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use steadfast_core::stamp::{UnixMillis, WallOffset};
+
+    const HOUR: i64 = 3_600_000;
+
+    /// Whether a run is refused in which the clocks are off by `errors`, and from the second of five seconds on log time is `ahead`, with
+    /// this wall offset.
+    fn is_refused(errors: [i64; 3], ahead: i64, offset: i64) -> bool {
+        let (mut history, mut log) = (ClockHistory::default(), BTreeMap::new());
+        for second in 0..5 {
+            let applied_at = Duration::from_secs(second);
+            let off_by = |ms| real_ms(applied_at).saturating_add_signed(ms);
+            history.record(applied_at, &errors.map(off_by), true);
+            let (ahead, offset) = if second > 0 { (ahead, offset) } else { (0, 0) };
+            let stamp =
+                Stamp { time: UnixMillis(off_by(ahead)), seed: 0, wall_offset: WallOffset(offset) };
+            let payload = entry::encode_entry(stamp, []);
+            log.insert(second, LogRecord { term: 1, payload, digest: 0, revision: 0, applied_at });
+        }
+        history.check(&log, Clocks::Wild { new_leader_ms: 400 }).is_some()
+    }
+
+    #[test]
+    fn wall_time_must_follow_a_majority_and_no_minority() {
+        assert!(!is_refused([HOUR, 0, 0], 0, 0));
+        assert!(is_refused([HOUR, 0, 0], 0, HOUR));
+        assert!(is_refused([HOUR, 0, 0], HOUR, -HOUR));
+        assert!(!is_refused([HOUR, HOUR, 0], 0, HOUR));
+        assert!(is_refused([HOUR, HOUR, 0], 0, 0));
+        assert!(!is_refused([HOUR, -HOUR, 0], 0, 0));
+    }
+}
