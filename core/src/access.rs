@@ -41,8 +41,6 @@ pub(crate) use charges::temporary_bytes;
 pub(crate) use collection::Collection;
 use scripting::ScriptRun;
 
-/// Number of databases.
-pub const DATABASES: usize = 16;
 /// What a read may answer in the log, where each node copies it.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 /// What it costs to look at a key in terms of entries: it stands elsewhere than its place.
@@ -125,6 +123,11 @@ impl<'a> View<'a> {
     /// The selected database.
     pub const fn db(&self) -> usize {
         self.db
+    }
+
+    /// The numbers of the databases that contain keys, in order.
+    pub(crate) fn databases_in_use(&self) -> impl Iterator<Item = usize> {
+        self.keyspace.databases.in_use()
     }
 
     /// The same state seen from another database.
@@ -634,6 +637,11 @@ impl<'a> Txn<'a> {
     /// Empties one database.
     pub fn flush_db(&mut self, db: usize) {
         self.keyspace.flush(db);
+    }
+
+    /// Empties every database.
+    pub fn flush_all(&mut self) {
+        self.keyspace.flush_all();
     }
 
     /// Swaps two databases.

@@ -56,7 +56,7 @@ pub(crate) struct Accesses {
     /// How dispensable the last key was that was evicted.
     last_evicted: Cell<Option<u64>>,
     /// Databases and keys of which it is to hear.
-    untold: RefCell<Vec<(u8, Box<[u8]>)>>,
+    untold: RefCell<Vec<(u16, Box<[u8]>)>>,
 }
 
 impl Accesses {
@@ -131,12 +131,12 @@ impl Accesses {
         };
         let mut untold = self.untold.borrow_mut();
         if is_news && untold.len() < UNTOLD_MAX {
-            untold.push((db as u8, key.into()));
+            untold.push((db as u16, key.into()));
         }
     }
 
     /// What the others are to hear of.
-    pub(crate) fn take_untold(&self) -> Vec<(u8, Box<[u8]>)> {
+    pub(crate) fn take_untold(&self) -> Vec<(u16, Box<[u8]>)> {
         self.untold.take()
     }
 

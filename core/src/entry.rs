@@ -17,8 +17,8 @@
 //!   2 transaction  watch count u32 · watch* · call count u32 · call*
 //!   3 unblock      client u64 (of the same gateway) · how u8 (0 gone, 1 time-out, 2 error)
 //! request  = length u32 (of what follows) · 4 u8 · user length u32 · user · renamed length u32 · renamed · request of another kind
-//! watch    = db u8 · present u8 · revision u64 · key length u32 · key
-//! call     = db u8 · argument count u32 (at least 1) · (length u32 · bytes)*
+//! watch    = db u16 · present u8 · revision u64 · key length u32 · key
+//! call     = db u16 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
 //!
 //! Decoding borrows, never allocates more than the input holds, and never panics. Tests: `tests/laws.rs`, `fuzz`.
@@ -29,7 +29,6 @@ mod requests;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::access::DATABASES;
 use crate::commands::Renamed;
 use crate::settings::Settings;
 use crate::stamp::{Stamp, UnixMillis};
@@ -115,7 +114,7 @@ impl core::error::Error for EntryError {}
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Watched {
     /// Its database.
-    pub db: u8,
+    pub db: u16,
     /// Whether the key lived when it was watched.
     pub present: bool,
     /// The state's revision when it was watched.
@@ -201,7 +200,7 @@ pub enum Op<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Call<'a> {
     /// The database selected.
-    pub db: u8,
+    pub db: u16,
     arguments: Reader<'a>,
 }
 
@@ -270,7 +269,7 @@ pub struct Transaction<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Watch<'a> {
     /// Its database.
-    pub db: u8,
+    pub db: u16,
     /// Whether the key lived when it was watched.
     pub present: bool,
     /// The state's revision when it was watched.
@@ -338,8 +337,8 @@ fn framed(into: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     into[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
 
-fn put_call<W: AsRef<[u8]>>(into: &mut Vec<u8>, db: u8, argv: &[W]) {
-    into.push(db);
+fn put_call<W: AsRef<[u8]>>(into: &mut Vec<u8>, db: u16, argv: &[W]) {
+    into.extend_from_slice(&db.to_le_bytes());
     put_length(into, argv.len());
     for word in argv {
         put_length(into, word.as_ref().len());
@@ -348,7 +347,7 @@ fn put_call<W: AsRef<[u8]>>(into: &mut Vec<u8>, db: u8, argv: &[W]) {
 }
 
 /// Appends a request that is one command. `argv` holds its name at least.
-pub fn push_command(batch: &mut Vec<u8>, client: u64, latest: UnixMillis, db: u8, argv: &[&[u8]]) {
+pub fn push_command(batch: &mut Vec<u8>, client: u64, latest: UnixMillis, db: u16, argv: &[&[u8]]) {
     framed(batch, |batch| {
         batch.push(1);
         batch.extend_from_slice(&client.to_le_bytes());
@@ -555,13 +554,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn db(&mut self) -> Result<u8, EntryError> {
-        let db = self.u8()?;
-        if usize::from(db) < DATABASES {
-            Ok(db)
-        } else {
-            Err(EntryError::Malformed("a database that does not exist"))
-        }
+    fn db(&mut self) -> Result<u16, EntryError> {
+        self.number(u16::from_le_bytes)
     }
 
     #[inline]

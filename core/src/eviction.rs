@@ -136,7 +136,7 @@ impl Policy {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Victim {
     /// Its database.
-    pub db: u8,
+    pub db: u16,
     /// The key.
     pub key: Vec<u8>,
     /// Revision of its last change: if it is written meanwhile, it stays.
@@ -227,12 +227,12 @@ impl Keyspace {
     fn victim(&self, place: Place) -> Victim {
         let item = self.item(place);
         let (key, revision) = (item.key.to_vec(), item.record.changed);
-        Victim { db: place.db as u8, key, revision, bytes: item.used_bytes() }
+        Victim { db: place.db as u16, key, revision, bytes: item.used_bytes() }
     }
 
     /// The `rank`-th key of all databases.
     fn place(&self, mut rank: u64) -> Option<Place> {
-        for (db, database) in self.databases.iter().enumerate() {
+        for (db, database) in self.databases.numbered() {
             let keys = database.key_count() as u64;
             if rank < keys {
                 let (slot, position) = database.place(rank as usize)?;
@@ -262,7 +262,7 @@ impl Keyspace {
     /// The keys with the soonest deadlines.
     fn soonest(&self, count: usize) -> Vec<Place> {
         let mut found = Vec::new();
-        for (db, database) in self.databases.iter().enumerate() {
+        for (db, database) in self.databases.numbered() {
             let due = database.deadlines.iter().filter_map(|due| {
                 let position =
                     database.slots.at(due.slot).find_deadline(self.hash_key, due.hash, due.at)?;
@@ -490,7 +490,7 @@ impl StateMachine {
     }
 
     /// The words of calls, with their databases, that tell the others of keys which would be evicted soon, and were read here.
-    pub fn uses_to_tell(&self) -> BTreeMap<u8, Vec<Vec<u8>>> {
+    pub fn uses_to_tell(&self) -> BTreeMap<u16, Vec<Vec<u8>>> {
         let mut calls = BTreeMap::new();
         for (db, key) in self.keyspace.accesses.take_untold() {
             let Some(place) = self.keyspace.find(usize::from(db), &key) else { continue };

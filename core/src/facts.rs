@@ -169,7 +169,8 @@ impl StateMachine {
         put(u128::from(self.keyspace.revision));
         put(u128::from(self.keyspace.room.exhausted_at));
         self.keyspace.hash_key.iter().for_each(|word| put(u128::from(*word)));
-        for database in &self.keyspace.databases {
+        for (db, database) in self.keyspace.databases.replicated() {
+            put(db as u128);
             put(database.digest());
             put(u128::from(database.swapped_at));
             put(u128::from(database.flushed_at));
@@ -202,8 +203,12 @@ impl StateMachine {
 
     /// Figures of one database, for INFO.
     pub fn database_stats(&self, db: usize) -> DatabaseStats {
-        let database = self.keyspace.databases.get(db);
-        database.map(|database| DatabaseStats::of(database, self.stamp.time)).unwrap_or_default()
+        DatabaseStats::of(self.keyspace.db(db), self.stamp.time)
+    }
+
+    /// The numbers of the databases that contain keys, in order.
+    pub fn databases_in_use(&self) -> impl Iterator<Item = usize> {
+        self.keyspace.databases.in_use()
     }
 
     /// Counters since this replica was made or restored.

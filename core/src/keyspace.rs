@@ -1,8 +1,9 @@
-//! The databases: 16 of 16,384 slots each. Every change goes through here, keeps digest, deadlines, counts and memory
+//! The databases, of 16,384 slots each. Every change goes through here, keeps digest, deadlines, counts and memory
 //! estimate in step, and leaves its exact inverse in the undo list. Knows nothing of commands.
 
 mod bookkeeping;
 mod changing;
+mod databases;
 mod ending;
 mod libraries;
 mod memory;
@@ -23,7 +24,6 @@ use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 use core::ops::Range;
 
-use crate::access::DATABASES;
 use crate::accesses::Accesses;
 use crate::acl::Acl;
 use crate::budget::Budget;
@@ -50,6 +50,7 @@ use crate::telling::Telling;
 use crate::undo::{Kept, Undo, UndoList};
 use crate::waiters::Waiters;
 use crate::work::Work;
+use databases::Databases;
 pub(crate) use memory::Limits;
 pub(crate) use prefetching::Intent;
 pub use prefetching::PREFETCHED_KEYS_MAX;
@@ -86,7 +87,7 @@ pub(crate) struct Database {
 /// All databases, and what goes with them.
 #[derive(Debug)]
 pub(crate) struct Keyspace {
-    pub(crate) databases: Vec<Database>,
+    pub(crate) databases: Databases,
     pub(crate) hash_key: [u64; 2],
     pub(crate) revision: u64,
     /// Whether the command being applied has raised the revision.
@@ -250,7 +251,7 @@ impl Database {
 impl Keyspace {
     pub(crate) fn new() -> Self {
         Self {
-            databases: (0..DATABASES).map(|_| Database::default()).collect(),
+            databases: Databases::default(),
             hash_key: [0, 0],
             revision: 0,
             touched: false,
@@ -381,7 +382,7 @@ impl Keyspace {
     pub(crate) fn bury(&mut self, mut before: Self) {
         before.thaw();
         self.reclaim.take_over(before.reclaim);
-        before.databases.into_iter().for_each(|database| self.reclaim.raze(database));
+        before.databases.iter_mut().for_each(|it| self.reclaim.raze(core::mem::take(it)));
     }
 
     /// A point to roll back to.
@@ -660,6 +661,12 @@ impl Keyspace {
         waited_for.iter().for_each(|key| self.signal(db, key));
     }
 
+    pub(crate) fn flush_all(&mut self) {
+        self.tell_all_changed();
+        let in_use: Vec<usize> = self.databases.in_use().collect();
+        in_use.into_iter().for_each(|db| self.flush(db));
+    }
+
     pub(crate) fn swap(&mut self, one: usize, other: usize) {
         let revision = self.touch();
         self.tell_all_changed();
@@ -681,7 +688,9 @@ impl Keyspace {
         &self.settings
     }
 
-    pub(crate) fn configure(&mut self, settings: Settings) {
+    /// Changes the replicated settings. `databases` stays high enough to include every database that contains keys.
+    pub(crate) fn configure(&mut self, mut settings: Settings) {
+        settings.raise_databases(self.databases.in_use().last().map_or(0, |db| db + 1));
         let old = self.adopt(settings);
         self.undo.push(Undo::Configured(old));
     }
@@ -707,7 +716,7 @@ impl Keyspace {
         self.hash_key = hash_key;
         self.prefetched.take();
         self.deletions.forget(self.revision);
-        for database in &mut self.databases {
+        for database in self.databases.iter_mut() {
             database.deadlines = Deadlines::default();
             database.slots.rehash(hash_key);
             for (number, slot) in (0..SLOTS).map_while(|it| Some((it, database.slots.get(it)?))) {

@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::Cell;
 
-use crate::access::{DATABASES, View, temporary_bytes};
+use crate::access::{View, temporary_bytes};
 use crate::acl::{Changed, Denial, Users, check_first_state};
 use crate::admission::{LocalLimits, READ_TOO_LARGE};
 use crate::canary::{Canary, is_planted};
@@ -507,7 +507,7 @@ impl StateMachine {
         match self.overdue() {
             Some(at) => WatchOutcome::AwaitStamp(at),
             None => WatchOutcome::Token(Watched {
-                db: db as u8,
+                db: db as u16,
                 present,
                 revision: self.keyspace.revision,
                 key: key.to_vec(),
@@ -518,7 +518,7 @@ impl StateMachine {
     pub(crate) fn view(&self, db: usize, clock: UnixMillis, seed: u64) -> View<'_> {
         self.keyspace.overdue.set(0);
         self.keyspace.accesses.tell_time(clock.0);
-        View::new(&self.keyspace, db.min(DATABASES - 1), self.stamp.time, clock, seed)
+        View::new(&self.keyspace, db, self.stamp.time, clock, seed)
     }
 
     pub(crate) fn overdue(&self) -> Option<UnixMillis> {

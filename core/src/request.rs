@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::access::{DATABASES, Txn};
+use crate::access::Txn;
 use crate::acl::{Context, Origin};
 use crate::admission::{Aborted, READ_PANICKED};
 use crate::blocking::{Blocking, nothing_came};
@@ -167,8 +167,7 @@ impl StateMachine {
 
     /// Whether a watched key has not changed since `revision`.
     fn holds(&self, db: usize, key: &[u8], present: bool, revision: u64) -> bool {
-        let Some(database) = self.keyspace.databases.get(db) else { return false };
-        if database.swapped_at > revision {
+        if self.keyspace.db(db).swapped_at > revision {
             return false;
         }
         if !present && self.keyspace.was_there_since(db, key, revision) {
@@ -200,7 +199,8 @@ impl StateMachine {
         let refused = |error| Ok(Blocking::Done(Reply::Error(error)));
         call.argv_into(argv);
         let db = usize::from(call.db);
-        if db >= DATABASES {
+        // The client may have selected the database before `databases` was lowered.
+        if db >= self.keyspace.settings().databases() {
             return refused(ReplyError::fixed("ERR DB index is out of range"));
         }
         let spec = match resolve(argv) {

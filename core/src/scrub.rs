@@ -7,7 +7,6 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::access::DATABASES;
 use crate::content::{Reached, read_piece};
 use crate::digest::deletion_term;
 use crate::hash::{SLOTS, hash_of};
@@ -67,10 +66,11 @@ impl Scrub {
     pub(crate) fn step(&mut self, keyspace: &Keyspace, budget: usize) -> Result<bool, Decay> {
         let mut spent = 0;
         while spent < budget.max(1) {
-            if self.db == DATABASES {
+            let Some(db) = keyspace.databases.find_from(self.db, |_| true) else {
                 (self.db, self.slot) = (0, 0);
                 return Ok(true);
-            }
+            };
+            self.db = db;
             let database = keyspace.db(self.db);
             let begins = self.slot == 0 && self.begun.is_none();
             if begins && database.slots.digest() != database.digest() {

@@ -14,6 +14,9 @@ use crate::number::{parse_int, parse_memory};
 /// Instructions that a script may be allowed: some minutes, in which no node does anything else.
 const SCRIPT_INSTRUCTIONS_MAX: i64 = 50_000_000_000;
 
+/// The highest number of databases: the log and snapshots store a database's number in 16 bits. A higher setting means this number.
+pub const DATABASES_MAX: usize = 1 << 16;
+
 /// A setting. Its value is a number, whatever people write.
 struct Setting {
     name: &'static str,
@@ -24,7 +27,7 @@ struct Setting {
 }
 
 /// Snapshots know a setting by its place here: a new one goes to the end.
-const TABLE: [Setting; 7] = [
+const TABLE: [Setting; 8] = [
     Setting {
         name: "notify-keyspace-events",
         default: 0,
@@ -62,7 +65,22 @@ const TABLE: [Setting; 7] = [
         parse: |text| number(text, 0, i64::from(i32::MAX)),
         show: |minutes| minutes.to_string(),
     },
+    Setting {
+        name: "databases",
+        default: 16,
+        parse: |text| Ok(number(text, 1, i64::from(i32::MAX))?.min(DATABASES_MAX as u64)),
+        show: |count| count.to_string(),
+    },
 ];
+
+/// The position of `databases` in `TABLE`.
+const DATABASES: usize = {
+    let mut position = 0;
+    while !TABLE[position].name.eq_ignore_ascii_case("databases") {
+        position += 1;
+    }
+    position
+};
 
 /// All of them, with their values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,6 +123,16 @@ impl Settings {
     /// Whether locks and queues are spared.
     pub(crate) const fn protects(&self) -> bool {
         self.values[4] == 1
+    }
+
+    /// The number of databases that clients may use.
+    pub const fn databases(&self) -> usize {
+        self.values[DATABASES] as usize
+    }
+
+    /// Raises the number of databases to at least `count`.
+    pub(crate) fn raise_databases(&mut self, count: usize) {
+        self.values[DATABASES] = self.values[DATABASES].max(count as u64);
     }
 
     /// What has to be noted of keys that are used.

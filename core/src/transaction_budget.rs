@@ -8,7 +8,6 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use crate::access::DATABASES;
 use crate::admission::Aborted;
 use crate::commands::{keys_of, resolve};
 use crate::entry::{Call, Transaction};
@@ -110,7 +109,7 @@ fn is_read(keyspace: &Keyspace, argv: &[&[u8]]) -> bool {
 /// The total size of the distinct keys that the commands of a transaction name.
 fn named_bytes(keyspace: &Keyspace, transaction: &Transaction<'_>) -> u64 {
     let (mut seen, mut argv, mut bytes) = (BTreeSet::new(), Vec::new(), 0);
-    for call in transaction.calls().filter(|call| usize::from(call.db) < DATABASES) {
+    for call in transaction.calls() {
         call.argv_into(&mut argv);
         let positions = resolve(&argv).and_then(|spec| keys_of(spec, &argv)).unwrap_or_default();
         for key in positions.into_iter().filter_map(|position| argv.get(position)) {

@@ -110,7 +110,7 @@ impl Waiter {
         }
         out.extend_from_slice(&source.position.to_le_bytes());
         out.extend_from_slice(&self.deadline.to_le_bytes());
-        out.push(self.db as u8);
+        out.extend_from_slice(&(self.db as u16).to_le_bytes());
         for words in [&self.keys, &self.argv] {
             out.extend_from_slice(&(words.len() as u32).to_le_bytes());
             for word in words {

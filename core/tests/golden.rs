@@ -17,7 +17,6 @@ use std::process::ExitCode;
 use goldenscript::{Command, Context, Runner};
 use libtest_mimic::{Arguments, Trial};
 use script::{Answer, is_random, is_unordered, scripts, split, unroll};
-use steadfast_core::access::DATABASES;
 use steadfast_core::commands::resolve;
 use steadfast_core::entry::{Watched, encode_tick, push_command, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, WatchOutcome};
@@ -28,14 +27,14 @@ use steadfast_lua::Engine;
 use world::{NO_LIMIT, NODE, Net, World};
 
 /// A queued call: its database and its words.
-type Queued = (u8, Vec<Vec<u8>>);
+type Queued = (u16, Vec<Vec<u8>>);
 
 /// What a gateway keeps per connection.
 #[derive(Default)]
 struct Connection {
     /// Its id; 0 until it is known.
     id: u64,
-    db: u8,
+    db: u16,
     watched: Vec<Watched>,
     /// Calls queued since MULTI, and whether one of them was refused.
     queue: Option<(Vec<Queued>, bool)>,
@@ -190,8 +189,9 @@ impl Golden {
             (b"UNWATCH", [], None) => connection.watched.clear(),
             (b"WATCH", [_, ..], None) => return self.watch(name, &words[1..]),
             (b"SELECT", [db], None) => {
-                let db = std::str::from_utf8(db).ok().and_then(|text| text.parse::<u8>().ok());
-                let Some(db) = db.filter(|db| usize::from(*db) < DATABASES) else {
+                let db = std::str::from_utf8(db).ok().and_then(|text| text.parse::<u16>().ok());
+                let count = self.world.machine.settings().databases();
+                let Some(db) = db.filter(|db| usize::from(*db) < count) else {
                     return error("ERR DB index is out of range");
                 };
                 connection.db = db;
@@ -237,7 +237,7 @@ impl Golden {
         self.apply(client, &batch)
     }
 
-    fn plain(&mut self, client: u64, db: u8, argv: &[&[u8]]) -> Answer {
+    fn plain(&mut self, client: u64, db: u16, argv: &[&[u8]]) -> Answer {
         let mut batch = Vec::new();
         push_command(&mut batch, client, NO_LIMIT, db, argv);
         let logged = self.apply(client, &batch);

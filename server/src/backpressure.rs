@@ -69,7 +69,7 @@ impl<C: Clock> Shell<C> {
             let argv = read.command.first();
             batches.push(deadline, (Rc::clone(client), ticket), |open| {
                 config.encode_as(open, &read.user, |open| {
-                    entry::push_command(open, client.id, latest, read.db as u8, &argv);
+                    entry::push_command(open, client.id, latest, read.db as u16, &argv);
                 });
             });
         };

@@ -3,10 +3,10 @@
 //! reads and writes all the same: whoever follows these answers saves a hop, and whoever does not misses nothing.
 
 use crate::commands::NodeFacts;
-use crate::config::{Announced, address};
-use crate::session::{Address, Session};
+use crate::config::{Announced, Config, address};
+use crate::session::{Address, Ends, Session};
 use steadfast_core::canary::{Canary, is_planted};
-use steadfast_replication::gateway::KnownMember;
+use steadfast_replication::gateway::{KnownMember, Role, Status};
 
 /// A node as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,21 +37,59 @@ impl KnownNode {
     }
 }
 
-/// All nodes, the leader first, then by id. There is one that leads.
-pub(crate) fn nodes(node: &dyn NodeFacts, session: &Session) -> Vec<KnownNode> {
-    let own = node.node_id();
-    let status = node.status();
+/// A node's role, as ROLE and INFO report it.
+pub(crate) enum ReportedRole {
+    /// A master with these connected replicas.
+    Master(Vec<KnownNode>),
+    /// A replica of this master.
+    Replica { master: KnownNode, is_connected: bool },
+}
+
+/// Returns the role that ROLE and INFO report. Every node is a master without replicas, unless [`Config::reports_replicas`].
+pub(crate) fn role(node: &dyn NodeFacts, session: Option<&Session>) -> ReportedRole {
+    if !node.config().reports_replicas() {
+        return ReportedRole::Master(Vec::new());
+    }
+    let mut nodes = nodes_for(node, session.map(|session| &session.ends)).into_iter();
+    match nodes.next() {
+        Some(master) if !master.is_own => {
+            let status = node.status();
+            let follows = matches!(status.role(), Role::Follower | Role::Learner);
+            ReportedRole::Replica { master, is_connected: follows && status.leader_id() != 0 }
+        }
+        _ => ReportedRole::Master(nodes.filter(|replica| replica.is_up).collect()),
+    }
+}
+
+/// Whether [`role`] is that of a replica, for callers that have no access to the state.
+pub(crate) fn is_replica(config: &Config, status: &Status, own: u64) -> bool {
+    let leader = named_leader(status, own);
+    config.reports_replicas() && leader != own && status.members().iter().any(|it| it.id == leader)
+}
+
+/// The node that clients are sent to: see [`KnownNode::leads`].
+fn named_leader(status: &Status, own: u64) -> u64 {
     let lives = |id| status.is_connected(id) || is_planted(Canary::DeadLeaderNamed);
-    let leader = match (status.leader_id(), status.last_leader_id()) {
+    match (status.leader_id(), status.last_leader_id()) {
         (0, last) if last == 0 || !lives(last) => own,
         (0, last) => last,
         (leader, _) => leader,
-    };
+    }
+}
+
+/// All nodes, the leader first, then by id. There is one that leads.
+pub(crate) fn nodes(node: &dyn NodeFacts, session: &Session) -> Vec<KnownNode> {
+    nodes_for(node, Some(&session.ends))
+}
+
+fn nodes_for(node: &dyn NodeFacts, ends: Option<&Ends>) -> Vec<KnownNode> {
+    let (own, status) = (node.node_id(), node.status());
+    let leader = named_leader(status, own);
     let members = status.members();
     let others = members.iter().filter(|member| member.id != own);
     let known_at = |id, at: Announced| KnownNode {
         id,
-        port: at.port_for(session.ends.speaks_tls),
+        port: at.port_for(ends.is_some_and(|ends| ends.speaks_tls)),
         tls_port: at.tls_port,
         plain_port: at.port,
         host: at.host,
@@ -63,7 +101,7 @@ pub(crate) fn nodes(node: &dyn NodeFacts, session: &Session) -> Vec<KnownNode> {
     let mut nodes: Vec<KnownNode> = others.map(known).collect();
     // Whoever leads may be known by hearsay, and an own removal may not have come yet.
     let leads = !nodes.iter().any(|node| node.leads);
-    nodes.push(KnownNode { leads, ..known_at(own, own_place(node, session)) });
+    nodes.push(KnownNode { leads, ..known_at(own, own_place(node, ends)) });
     nodes.sort_by_key(|node| (!node.leads, node.id));
     nodes
 }
@@ -77,10 +115,10 @@ fn place(node: &dyn NodeFacts, member: &KnownMember) -> Announced {
 }
 
 /// Where the own node is: as it announces itself, or else where this very client has reached it.
-fn own_place(node: &dyn NodeFacts, session: &Session) -> Announced {
+fn own_place(node: &dyn NodeFacts, ends: Option<&Ends>) -> Announced {
     let config = node.config();
     Announced::parse(&config.announced()).unwrap_or_else(|| {
-        let reached = session.ends.own.as_ref().and_then(Address::ip);
+        let reached = ends.and_then(|ends| ends.own.as_ref()).and_then(Address::ip);
         let first = || config.hosts().next().unwrap_or_default().0.to_owned();
         config.announced_at(reached.map_or_else(first, |ip| ip.to_string()))
     })

@@ -16,7 +16,9 @@ use steadfast_replication::ports::Clock;
 
 use crate::activity::Running;
 use crate::client::{Client, ExecPlan, Place, Planned, Purpose, WaitingRead};
-use crate::commands::{Found, LocalHandler, LocalOutcome, find, selected_database};
+use crate::commands::{
+    Found, LocalHandler, LocalOutcome, check_enabled, find, planned_select, selected_database,
+};
 use crate::packed::PackedCommands;
 use crate::permission::UserName;
 use crate::pubsub::{is_for_subscribers, is_subscription, pong};
@@ -101,6 +103,11 @@ impl<C: Clock> Shell<C> {
             }
             if matches!(found, Found::Local(_)) || facts.at_sentinel {
                 self.admit_local(found, argv)?;
+                if found.name() == "CONFIG|SET" {
+                    self.config
+                        .mode
+                        .check_config_set(&client.session.borrow().ends.client, argv)?;
+                }
             }
             Ok(found)
         });
@@ -268,7 +275,7 @@ impl<C: Clock> Shell<C> {
                 let told = is_subscription(spec.flags).then(|| client.session.borrow().protocol);
                 let protocol = told.unwrap_or(facts.protocol);
                 let place = Place::Batched { protocol, exec: None };
-                let (id, db) = (client.id, facts.db as u8);
+                let (id, db) = (client.id, facts.db as u16);
                 let ticket = self.submit(client, place, |batch, latest| {
                     entry::push_command(batch, id, latest, db, argv);
                 });
@@ -457,6 +464,9 @@ impl<C: Clock> Shell<C> {
             }
             _ => return (Some(Reply::Error(ReplyError::SYNTAX)), false),
         };
+        if let Err(error) = check_enabled(&self.config, spec) {
+            return (Some(Reply::Error(error)), false);
+        }
         let outcome = run(&mut client.session.borrow_mut(), self, argv);
         match outcome {
             LocalOutcome::Reply(reply) => (Some(reply), false),
@@ -514,15 +524,16 @@ impl<C: Clock> Shell<C> {
             if multi.local_bytes > 0 { self.plan_exec(&multi.calls) } else { Default::default() };
         let mut replacements = replacements.iter();
         let (mut db, mut subscribes) = (facts.db, false);
+        let databases = self.machine.settings().databases();
         let calls = multi.calls.commands().filter_map(|argv| match find(&argv) {
             Ok(Found::Local(_)) => {
-                db = selected_database(&argv).unwrap_or(db); // a SELECT moves the commands behind it, though it has not run
+                db = selected_database(&argv, databases).unwrap_or(db); // a SELECT moves the commands behind it, though it has not run
                 let replacement = replacements.next()?.as_ref()?;
-                Some((db as u8, replacement.iter().map(Vec::as_slice).collect()))
+                Some((db as u16, replacement.iter().map(Vec::as_slice).collect()))
             }
             found => {
                 subscribes |= found.is_ok_and(|found| is_subscription(found.flags()));
-                Some((db as u8, argv))
+                Some((db as u16, argv))
             }
         });
         let has_local = plan.calls.iter().any(|call| *call != Planned::Logged);
@@ -552,7 +563,7 @@ impl<C: Clock> Shell<C> {
                 plan.calls.push(Planned::Logged);
                 continue;
             }
-            let own = || argv.iter().map(|word| word.to_vec()).collect();
+            let own = || planned_select(&argv, self.machine.settings().databases());
             let (planned, replacement) =
                 if let Ok(Some(shared)) = self.shared_part(&mut config, &argv) {
                     (Planned::Behind(own()), Some(shared))
@@ -571,7 +582,7 @@ impl<C: Clock> Shell<C> {
 
     /// A planted bug: each command of a transaction is a request of its own.
     #[cfg(feature = "canaries")]
-    fn exec_in_pieces(&mut self, client: &Rc<Client>, facts: &Facts, calls: &[(u8, Vec<&[u8]>)]) {
+    fn exec_in_pieces(&mut self, client: &Rc<Client>, facts: &Facts, calls: &[(u16, Vec<&[u8]>)]) {
         client.line.borrow_mut().answer_head(calls.len());
         for (db, argv) in calls {
             let place = Place::Batched { protocol: facts.protocol, exec: None };

@@ -10,7 +10,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::access::DATABASES;
 use steadfast_core::machine::StateMachine;
 use steadfast_core::reply::Reply;
 use steadfast_core::snapshot::Restoring;
@@ -46,7 +45,8 @@ pub(crate) struct Dumps {
 impl Dumps {
     /// A snapshot of this state begins.
     pub(crate) fn note_snapshot(&mut self, index: u64, machine: &StateMachine) {
-        let is_plain = (0..DATABASES).all(|db| machine.database_stats(db).subexpiry == 0);
+        let is_plain =
+            machine.databases_in_use().all(|db| machine.database_stats(db).subexpiry == 0);
         self.begun.push_back((index, if is_plain { Reads::Redis70 } else { Reads::Redis74 }));
         if self.begun.len() > KNOWN_MAX {
             self.begun.pop_front();

@@ -112,7 +112,7 @@ impl<C: Clock> Shell<C> {
     }
 
     /// Says something of this node itself in the log, at once. Answers the number of the parcel that ends with it.
-    fn say(&mut self, db: u8, words: &[Vec<u8>]) -> u64 {
+    fn say(&mut self, db: u16, words: &[Vec<u8>]) -> u64 {
         let (origin, latest) = (self.origin, self.latest());
         let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let mut parcels = Vec::new();

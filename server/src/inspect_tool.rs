@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use steadfast_core::access::DATABASES;
 use steadfast_core::entry::{self, Body, Call, Op, Part};
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::reply::Reply;
@@ -221,7 +220,7 @@ fn tell_snapshot(
     let machine = machine.map_err(|error| format!("the snapshot can't be read: {error}."))?;
     let what = format!("the state in {} bytes", meta.bytes);
     print(&Line { entry: Some(meta.index), term: Some(meta.term), ..Line::of(what) });
-    for db in 0..DATABASES {
+    for db in machine.databases_in_use() {
         // At the beginning of time nothing has ended: all that the snapshot holds is told.
         let ask = |argv: &[&[u8]]| match machine.read(db, argv, UnixMillis(0), 0) {
             ReadOutcome::Reply(reply) => reply,

@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use steadfast_server::adapters::{
     ApplyTracker, ClientNet, Credentials, FileDisk, PeerNet, PidFile, SpillingAllocator,
-    SystemClock, SystemProcess, draw_entropy, fit_open_files, learn_memory_limit, set_up_allocator,
-    stop_signal,
+    SystemClock, SystemProcess, answer_parent, daemonize, draw_entropy, fit_open_files,
+    learn_memory_limit, set_up_allocator, stop_signal,
 };
 use steadfast_server::cli::{Command, CommandLine, server_options, server_version};
 use steadfast_server::config::{Config, LogFormat, Started};
@@ -75,7 +75,13 @@ fn serve(words: &[String]) -> ExitCode {
         _ => {}
     }
     let started = Config::start(words, &|name| std::env::var(name).ok());
-    let started = started.and_then(|Started { config, notes }| {
+    let started = started.and_then(|Started { mut config, notes, stdin }| {
+        if daemonize(&mut config, words, stdin.reveal())? {
+            return Ok(());
+        }
+        if Path::new(&config.logs.file).parent() == Some(config.dir.as_ref()) {
+            let _ = std::fs::create_dir_all(&config.dir); // opening the log file reports a failure
+        }
         logs::start(&config.logs)?;
         notes.iter().for_each(|note| tracing::info!("{note}"));
         // Who has started it reads it below; who reads the log elsewhere, or by machine, has to find it there.
@@ -89,6 +95,7 @@ fn serve(words: &[String]) -> ExitCode {
     match started {
         Ok(()) => ExitCode::SUCCESS,
         Err(text) => {
+            answer_parent(&text);
             eprintln!("steadfast: {text}");
             ExitCode::FAILURE
         }

@@ -18,6 +18,12 @@ pub trait Process {
     /// Has the allocator give back to the system what is not used.
     fn release_memory(&self) {}
 
+    /// Reports to the program that has started this process that the start has succeeded. It may be called more than once.
+    fn report_ready(&self) {}
+
+    /// Blocks the calling thread, for DEBUG SLEEP.
+    fn sleep(&self, _duration: Duration) {}
+
     /// Stops the process as SIGTERM does, which works even if a script blocks the event loop.
     fn request_stop(&self) {}
 

@@ -282,7 +282,7 @@ impl<C: Clock> Shell<C> {
 }
 
 fn push_leave(batch: &mut Vec<u8>, client: u64, latest: UnixMillis) {
-    let calls: Vec<(u8, Vec<Vec<u8>>)> =
+    let calls: Vec<(u16, Vec<Vec<u8>>)> =
         LEAVE.iter().map(|name| (0, vec![name.to_vec()])).collect();
     entry::push_transaction(batch, client, latest, &[], &calls);
 }

@@ -37,7 +37,7 @@ pub(crate) const NOBODY_ELSE: ReplyError =
     ReplyError::fixed("ERR this node is on its own: nobody else can lead. Nothing was changed");
 /// RAFT TRANSFER.
 pub(crate) const NO_SUCH_NODE: ReplyError = ReplyError::fixed(
-    "ERR no node has that id: CLUSTER NODES and INFO raft tell them. Nothing was changed",
+    "ERR no node has that id: RAFT NODES and INFO raft tell them. Nothing was changed",
 );
 /// RAFT TRANSFER.
 pub(crate) const NODE_OUT_OF_REACH: ReplyError = ReplyError::fixed(

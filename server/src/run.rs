@@ -164,6 +164,9 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
     };
     place(placement, alone, workers, writer, drive)?;
     greet(&config);
+    if !alone {
+        process.report_ready(); // a quorum may need nodes that are started after this one
+    }
 
     let shell: SharedShell<C> =
         Rc::new(RefCell::new(Shell::new(config, clock, status, intake, origin, observer)));

@@ -141,7 +141,7 @@ impl<C: Clock> Shell<C> {
             self.batches.push(deadline, (Rc::clone(client), ticket), |open| {
                 self.config.encode_as(open, &read.user, |open| {
                     let argv = read.command.first();
-                    entry::push_command(open, client.id, UnixMillis(0), read.db as u8, &argv);
+                    entry::push_command(open, client.id, UnixMillis(0), read.db as u16, &argv);
                 });
             });
         });

@@ -208,7 +208,7 @@ pub struct Session {
 #[derive(Debug, Default)]
 pub struct WatchedKeys {
     /// By database and key: whether the key existed, and the revision at which it was watched.
-    keys: BTreeMap<(u8, Vec<u8>), (bool, u64)>,
+    keys: BTreeMap<(u16, Vec<u8>), (bool, u64)>,
     bytes: usize,
 }
 

@@ -629,6 +629,7 @@ impl<C: Clock> Shell<C> {
             let users = self.config.differing_users(self.machine.users());
             differing.iter().chain(&users).for_each(|text| tracing::warn!("{text}"));
             tracing::info!("Ready to accept connections tcp"); // Redis's words: scripts wait for them
+            self.process.report_ready();
         }
         let passed = own.map_or(0, |gateway| gateway.passed);
         self.send(Intake::Applied { index, passed, registered: own.is_some() });

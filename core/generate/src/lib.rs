@@ -25,4 +25,4 @@ pub use step::{Call, Step, call, is_by_chance, is_dealt, is_ever_dealt, is_judge
 pub type Words = Vec<Vec<u8>>;
 
 /// Databases that commands are about.
-pub const DATABASES: u8 = 3;
+pub const DATABASES: u16 = 3;

@@ -87,9 +87,9 @@ pub struct Call {
 #[derive(Clone, Debug)]
 pub enum Step {
     /// A command by itself.
-    Ask(u8, Call),
+    Ask(u16, Call),
     /// A transaction; none of its commands is refused before it runs.
-    Exec(u8, Vec<Call>),
+    Exec(u16, Vec<Call>),
     /// Time goes on by so many milliseconds.
     Advance(u64),
 }
@@ -131,7 +131,7 @@ pub fn step(dice: &mut Dice<'_>) -> Step {
     let first = any_call(dice);
     let db = match first.spec.name {
         "FLUSHDB" => DATABASES - 1, // the others have time to grow
-        _ if dice.one_in(6) => dice.below(usize::from(DATABASES)) as u8,
+        _ if dice.one_in(6) => dice.below(usize::from(DATABASES)) as u16,
         _ => 0,
     };
     let may_wait = first.spec.flags.has(Flags::BLOCKING);

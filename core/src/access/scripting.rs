@@ -251,7 +251,7 @@ impl<'a> Txn<'a> {
 
     /// Runs a script's call of a command by its own name.
     fn call_real(&mut self, argv: &[&[u8]]) -> Result<Called> {
-        if let Some(selected) = selected(argv) {
+        if let Some(selected) = selected(self.keyspace.settings(), argv) {
             let selected = self.permit_select(argv).and(selected);
             self.keyspace.telling.script.count_call(SELECT.name, selected.is_err());
             let reply = selected.map_or_else(Reply::Error, |db| {

@@ -7,12 +7,13 @@ use super::expiry::{ExpiryOption, deadline_or_past};
 use super::no_op::nothing_to_delete;
 use super::scan::{self, ScanOptions, Scanned};
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
-use crate::access::{DATABASES, KeyFacts, Txn, TypeName, View};
+use crate::access::{KeyFacts, Txn, TypeName, View};
 use crate::budget::REPLY_BYTES;
 use crate::canary::{Canary, is_planted};
 use crate::error::{ReplyError, Result};
 use crate::glob;
 use crate::reply::Reply;
+use crate::settings::Settings;
 use crate::stamp::UnixMillis;
 
 pub(super) const FAMILY: Family = Family {
@@ -301,7 +302,7 @@ fn copy(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         if args.eat("REPLACE") {
             replace = true;
         } else if args.eat("DB") {
-            db = database(index(&mut args)?)?;
+            db = database(tx.settings(), index(&mut args)?)?;
         } else {
             return Err(ReplyError::SYNTAX);
         }
@@ -358,7 +359,7 @@ fn keys<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn move_key(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let db = database(index(&mut args)?)?;
+    let db = database(tx.settings(), index(&mut args)?)?;
     if db == tx.db() {
         return Err(ReplyError::fixed("ERR source and destination objects are the same"));
     }
@@ -467,9 +468,9 @@ fn give_name(tx: &mut Txn<'_>, from: &[u8], to: &[u8]) {
     tx.notify_at(tx.db(), "rename_to", to);
 }
 
-/// The database of an index.
-pub(super) fn database(index: i64) -> Result<usize> {
-    let index = usize::try_from(index).ok().filter(|index| *index < DATABASES);
+/// The database of an index, which must be below the setting `databases`.
+pub(super) fn database(settings: &Settings, index: i64) -> Result<usize> {
+    let index = usize::try_from(index).ok().filter(|index| *index < settings.databases());
     index.ok_or(ReplyError::fixed("ERR DB index is out of range"))
 }
 

@@ -7,9 +7,10 @@ use super::args::Args;
 use super::generic::{database, index};
 use super::lookup::WRONG_NUMBER_IN_SCRIPT;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
-use crate::access::{DATABASES, Txn, View};
+use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
+use crate::settings::Settings;
 
 pub(super) const FAMILY: Family = Family {
     group: Group::Server,
@@ -88,7 +89,7 @@ fn dbsize<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
 
 fn flushall(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     flush_mode(args)?;
-    (0..DATABASES).for_each(|db| tx.flush_db(db));
+    tx.flush_all();
     Ok(Reply::Ok)
 }
 
@@ -102,7 +103,7 @@ fn swapdb(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let invalid = |text| move |_| ReplyError::fixed(text);
     let one = index(&mut args).map_err(invalid("ERR invalid first DB index"))?;
     let other = index(&mut args).map_err(invalid("ERR invalid second DB index"))?;
-    let (one, other) = (database(one)?, database(other)?);
+    let (one, other) = (database(tx.settings(), one)?, database(tx.settings(), other)?);
     if one != other {
         tx.swap_dbs(one, other);
     }
@@ -134,7 +135,7 @@ pub(crate) static SELECT: CommandSpec<()> = SELECT_SPEC;
 
 /// The database that a script's call selects, for the rest of that script; none if it is another command. SELECT stands in no table here:
 /// to everybody else it is a gateway's.
-pub(crate) fn selected(argv: &[&[u8]]) -> Option<Result<usize>> {
+pub(crate) fn selected(settings: &Settings, argv: &[&[u8]]) -> Option<Result<usize>> {
     let words = match argv {
         [name, words @ ..] if name.eq_ignore_ascii_case(b"SELECT") => words,
         _ => return None,
@@ -142,7 +143,7 @@ pub(crate) fn selected(argv: &[&[u8]]) -> Option<Result<usize>> {
     if words.len() != 1 {
         return Some(Err(WRONG_NUMBER_IN_SCRIPT));
     }
-    Some(index(&mut Args::new(argv)).and_then(database))
+    Some(index(&mut Args::new(argv)).and_then(|index| database(settings, index)))
 }
 
 /// ASYNC and SYNC are the same here: the memory is freed off the answer's path either way.

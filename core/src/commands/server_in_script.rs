@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use super::{Arity, CommandSpec, Docs, Flags, Group, Keys, ReadHandler};
-use crate::access::{DATABASES, View};
+use crate::access::View;
 use crate::error::{ReplyError, Result};
 use crate::facts::DatabaseStats;
 use crate::number::parse_int;
@@ -56,7 +56,7 @@ type Section = (&'static str, fn(&View<'_>) -> String);
 const SECTIONS: [Section; 4] = [
     ("Server", |_| format!("redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\n")),
     ("Replication", |_| "role:master\r\nconnected_slaves:0\r\n".into()),
-    ("Cluster", |_| "cluster_enabled:1\r\n".into()),
+    ("Cluster", |_| "cluster_enabled:0\r\n".into()),
     ("Keyspace", keyspace),
 ];
 
@@ -77,11 +77,12 @@ fn keyspace(view: &View<'_>) -> String {
     let line = |db| {
         let DatabaseStats { keys, expires, avg_ttl_ms, subexpiry } =
             view.at_db(db).database_stats();
-        (keys > 0).then(|| {
-            format!("db{db}:keys={keys},expires={expires},avg_ttl={avg_ttl_ms},subexpiry={subexpiry}\r\n")
-        })
+        view.work().visit(1);
+        format!(
+            "db{db}:keys={keys},expires={expires},avg_ttl={avg_ttl_ms},subexpiry={subexpiry}\r\n"
+        )
     };
-    (0..DATABASES).filter_map(line).collect()
+    view.databases_in_use().map(line).collect()
 }
 
 /// Each node takes snapshots at its own times, but the log has saved everything up to the last entry.

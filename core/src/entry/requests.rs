@@ -11,7 +11,7 @@ pub fn push_transaction(
     client: u64,
     latest: UnixMillis,
     watched: &[Watched],
-    calls: &[(u8, Vec<Vec<u8>>)],
+    calls: &[(u16, Vec<Vec<u8>>)],
 ) {
     push_transaction_from(
         batch,
@@ -28,7 +28,7 @@ pub fn push_transaction_from<W: AsRef<[u8]>>(
     client: u64,
     latest: UnixMillis,
     watched: &[Watched],
-    calls: impl Iterator<Item = (u8, impl AsRef<[W]>)>,
+    calls: impl Iterator<Item = (u16, impl AsRef<[W]>)>,
 ) {
     framed(batch, |batch| {
         batch.push(2);
@@ -36,7 +36,7 @@ pub fn push_transaction_from<W: AsRef<[u8]>>(
         batch.extend_from_slice(&latest.0.to_le_bytes());
         put_length(batch, watched.len());
         for watch in watched {
-            batch.push(watch.db);
+            batch.extend_from_slice(&watch.db.to_le_bytes());
             batch.push(u8::from(watch.present));
             batch.extend_from_slice(&watch.revision.to_le_bytes());
             put_length(batch, watch.key.len());

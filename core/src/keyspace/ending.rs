@@ -2,8 +2,7 @@
 
 use alloc::boxed::Box;
 
-use super::Keyspace;
-use crate::access::DATABASES;
+use super::{Database, Keyspace};
 use crate::canary::{Canary, is_planted};
 use crate::collections::HashForm;
 use crate::events::Class;
@@ -15,8 +14,10 @@ use crate::record::{Item, Value};
 impl Keyspace {
     /// Deletes keys whose deadline has come, at most `max`; answers how many. Not undone; what is told of it waits for `commit`.
     pub(crate) fn expire_due(&mut self, now: u64, max: usize) -> usize {
-        let mut expired = 0;
-        for db in 0..DATABASES {
+        let (mut expired, mut next) = (0, 0);
+        let is_due = |it: &Database| it.deadlines.first().is_some_and(|due| due.at <= now);
+        while let Some(db) = self.databases.find_from(next, is_due) {
+            next = db + 1;
             while expired < max
                 && let Some(due) = self.databases[db].deadlines.first().filter(|due| due.at <= now)
             {
@@ -57,8 +58,10 @@ impl Keyspace {
     /// Ends fields of hashes whose deadlines have come, at most `max`, but for hashes that end as a whole; answers how many. The other
     /// hashes have changed. Every key whose own deadline has come must be gone.
     pub(crate) fn end_due_fields(&mut self, now: u64, max: usize) -> usize {
-        let mut ended = 0;
-        for db in 0..DATABASES {
+        let (mut ended, mut next) = (0, 0);
+        let is_due = |it: &Database| it.deadlines.first_field().is_some_and(|(at, _)| at <= now);
+        while let Some(db) = self.databases.find_from(next, is_due) {
+            next = db + 1;
             while ended < max
                 && let Some((at, key)) = self.databases[db].deadlines.first_field()
                 && at <= now

@@ -65,15 +65,14 @@ impl Keyspace {
         // Each step for all of them before the next: what one of them waits for does not hold up the others.
         let mut slots = [SlotRef::EMPTY; PREFETCHED_KEYS_MAX];
         for (db, key) in wanted.take(PREFETCHED_KEYS_MAX) {
-            let Some(database) = self.databases.get(db).filter(|_| key.len() <= KEY_BYTES_MAX)
-            else {
+            if key.len() > KEY_BYTES_MAX {
                 continue;
-            };
+            }
             if keys.last().is_some_and(|last| last.is_of(key, bytes)) {
                 continue; // a queue, say
             }
             let slot = slot_of(key);
-            slots[keys.len()] = database.slots.at(slot);
+            slots[keys.len()] = self.databases[db].slots.at(slot);
             slots[keys.len()].prefetch_index();
             keys.push(Hashed {
                 bytes: bytes.len()..bytes.len() + key.len(),

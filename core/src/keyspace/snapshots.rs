@@ -13,7 +13,7 @@ impl Keyspace {
     pub(crate) fn freeze(&mut self) {
         self.thaw();
         self.is_frozen = true;
-        for (number, database) in self.databases.iter_mut().enumerate() {
+        for (number, database) in self.databases.numbered_mut() {
             let is_used = !database.slots.is_empty();
             database.frozen = is_used.then(|| Box::new(Frozen::new(number)));
         }
@@ -62,14 +62,15 @@ impl Keyspace {
 
     /// The database that had this number when the keyspace was frozen, if something of it is still to be written.
     pub(crate) fn frozen(&self, number: usize) -> Option<&Database> {
-        let mut all = self.databases.iter().chain(&self.flushed);
+        let others = self.databases.iter().chain(&self.flushed);
+        let mut all = core::iter::once(&self.databases[number]).chain(others);
         all.find(|database| database.frozen.as_ref().is_some_and(|it| it.number == number))
     }
 
     /// The snapshot under way has come to this item: what stands before it need not be kept.
     pub(crate) fn passed(&mut self, number: usize, written: Written) {
         let grave = &mut self.reclaim.grave;
-        for database in &mut self.databases {
+        for database in self.databases.iter_mut() {
             database.passed(number, written, grave);
         }
         for database in &mut self.flushed {

@@ -70,10 +70,9 @@ impl Block {
         let (mut bytes, mut held, mut encoded) = (Vec::new(), None, Vec::new());
         for Removal { db, slot, position, deleted_at, mut item } in removals.drain(..) {
             let distance = deleted_at ^ base;
-            bytes.push(db as u8);
             bytes.extend_from_slice(&slot.to_le_bytes());
             // Lengths are read back with at most 32 bits.
-            for number in [position, distance as u32 as usize, (distance >> 32) as usize] {
+            for number in [db, position, distance as u32 as usize, (distance >> 32) as usize] {
                 put_length(&mut bytes, number);
             }
             Parts { key: &item.key, ..Parts::of(&mut item.record, &mut held) }.write(&mut encoded);
@@ -87,9 +86,9 @@ impl Block {
 
     fn unpack(mut self, visit: &mut dyn FnMut(Removal)) {
         let mut rest = &*self.bytes;
-        while let [db, low, high, behind @ ..] = rest {
+        while let [low, high, behind @ ..] = rest {
             rest = behind;
-            let [position, distance_low, distance_high] = [(); 3].map(|()| {
+            let [db, position, distance_low, distance_high] = [(); 4].map(|()| {
                 let (number, behind) = length_and_rest(rest).expect("`pack` wrote it");
                 rest = behind;
                 number
@@ -97,7 +96,7 @@ impl Block {
             let parts = Parts::read(rest).expect("`pack` wrote it");
             rest = &rest[parts.size..];
             visit(Removal {
-                db: usize::from(*db),
+                db,
                 slot: u16::from_le_bytes([*low, *high]),
                 position,
                 deleted_at: self.base ^ ((distance_high as u64) << 32 | distance_low as u64),

@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 
 use super::value::Reading;
 use super::{MAGIC, SnapshotError, VERSION};
-use crate::access::DATABASES;
 use crate::acl::Users;
 use crate::canary::{Canary, is_planted};
 use crate::deletions::Deletions;
@@ -350,12 +349,7 @@ fn words(body: &mut Body<'_>) -> Result<Vec<Box<[u8]>>, SnapshotError> {
 }
 
 fn database(body: &mut Body<'_>) -> Result<usize, SnapshotError> {
-    let db = body.number(1)? as usize;
-    if db < DATABASES {
-        Ok(db)
-    } else {
-        Err(SnapshotError::Damaged("a database that does not exist"))
-    }
+    Ok(body.number(2)? as usize)
 }
 
 fn database_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<(), SnapshotError> {

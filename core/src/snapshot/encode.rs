@@ -1,12 +1,12 @@
 //! Writes a snapshot, in steps of a bounded size. Between them the state moves on: what is not written yet is kept as it was (`frozen`).
 
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
 use super::frozen::Written;
 use super::{CHUNK_BYTES, Frozen, MAGIC, VERSION};
-use crate::access::DATABASES;
 use crate::canary::{Canary, is_planted};
 use crate::content::{Reached, read_piece};
 use crate::digest::deletion_term;
@@ -35,8 +35,9 @@ pub(crate) struct Encoding {
     subscriptions: vec::IntoIter<Piece>,
     cursor: Cursor,
     digest: u128,
-    /// The digests that the databases had, and the sum of what was written of the one under way.
-    digests: Vec<u128>,
+    /// The databases that are not completely written, with the digests that they had. The cursor is in the first one.
+    pending: VecDeque<(usize, u128)>,
+    /// The sum of the digest terms that were written of that database.
     sum: u128,
     scratch: Vec<u8>,
     ended: bool,
@@ -84,13 +85,14 @@ impl Encoding {
         }
         let libraries = machine.keyspace.libraries.iter();
         scripts.extend(libraries.map(|library| (15, Arc::clone(library.record()))));
+        let databases = machine.keyspace.databases.replicated();
         Self {
             front: front(machine),
             scripts: scripts.into_iter(),
             subscriptions: machine.keyspace.pubsub.pieces(SUBSCRIBERS_MAX).into_iter(),
             cursor: Cursor::default(),
             digest: machine.digest(),
-            digests: machine.keyspace.databases.iter().map(Database::digest).collect(),
+            pending: databases.map(|(db, database)| (db, database.digest())).collect(),
             sum: 0,
             scratch: Vec::new(),
             ended: false,
@@ -136,19 +138,22 @@ impl Encoding {
             section(&mut out, 8, |body| put_subscription(body, &piece));
         }
         let mut spent = 0;
-        while self.cursor.db < DATABASES && out.len() + spent / SLOTS_PER_BYTE < budget {
-            match view(self.cursor.db) {
+        let mut current = view(self.cursor.db);
+        while !self.pending.is_empty() && out.len() + spent / SLOTS_PER_BYTE < budget {
+            match &current {
                 Some(view) if self.cursor.slot < SLOTS && !view.database.slots.is_empty() => {
                     spent += 1;
-                    self.slot(&view, &mut out, budget);
+                    self.slot(view, &mut out, budget);
                 }
                 _ => {
                     self.end_database()?;
-                    self.cursor = Cursor { db: self.cursor.db + 1, ..Cursor::default() };
+                    let db = self.pending.front().map_or(self.cursor.db + 1, |(db, _)| *db);
+                    self.cursor = Cursor { db, ..Cursor::default() };
+                    current = view(db);
                 }
             }
         }
-        if self.cursor.db == DATABASES && out.len() < budget && !self.ended {
+        if self.pending.is_empty() && out.len() < budget && !self.ended {
             section(&mut out, 6, |body| body.extend_from_slice(&self.digest.to_le_bytes()));
             self.ended = true;
         }
@@ -158,7 +163,7 @@ impl Encoding {
     /// What was written of the database must be what it had to hold: otherwise it would replace a good snapshot, and could not be read.
     fn end_database(&mut self) -> Result<(), Decay> {
         let sum = core::mem::take(&mut self.sum);
-        if self.digests.get(self.cursor.db).is_some_and(|digest| *digest != sum) {
+        if self.pending.pop_front().is_some_and(|(_, digest)| digest != sum) {
             return Err(Decay { db: self.cursor.db, slot: None });
         }
         Ok(())
@@ -176,7 +181,7 @@ impl Encoding {
         let (mut sum, scratch) = (self.sum, &mut self.scratch);
         if reached.is_start() {
             section(out, 5, |body| {
-                body.push(db as u8);
+                body.extend_from_slice(&(db as u16).to_le_bytes());
                 body.extend_from_slice(&(slot as u16).to_le_bytes());
                 put(body, &[deleted_at]);
                 let first = item; // a section without an item would never come to an end
@@ -277,9 +282,9 @@ fn front(machine: &StateMachine) -> Vec<u8> {
             section(&mut out, kind, |body| waiter.encode(number, body));
         }
     }
-    for (db, database) in keyspace.databases.iter().enumerate() {
+    for (db, database) in keyspace.databases.replicated() {
         section(&mut out, 4, |body| {
-            body.push(db as u8);
+            body.extend_from_slice(&(db as u16).to_le_bytes());
             put(body, &[database.swapped_at, database.flushed_at]);
         });
     }

@@ -9,15 +9,15 @@
 //!   2 gateway   node u64 · incarnation u64 · passed u64 · flags u8 (1 dropped, 2 away) · room in bytes u64 ·
 //!               announced length u32 · announced address · joined bytes
 //!   3 script    body, of one that was loaded
-//!   4 database  db u8 · swapped at u64 · flushed at u64
-//!   5 slot      db u8 · slot u16 · deleted at u64 · (expires at u64 · changed u64 · granted u64 · type u8 · key length u32 ·
+//!   4 database  db u16 · swapped at u64 · flushed at u64
+//!   5 slot      db u16 · slot u16 · deleted at u64 · (expires at u64 · changed u64 · granted u64 · type u8 · key length u32 ·
 //!               length u32 · [number of the first element, or of deadlines i64] · key · value)*
 //!   6 end       digest u128
 //!   7 more      bytes
 //!   8 subscription  kind u8 (0 channel, 1 pattern, 2 shard channel) · name length u32 · name · (node u64 · client u64)*
 //!   9 waiters   number of the next one u64
-//!  10 waiter    number u64 · node u64 · incarnation u64 · sequence u64 · client u64 · position u32 · deadline u64 · db u8 · keys · words,
-//!               both as count u32 · (length u32 · bytes)* · ACL user, none for `default`
+//!  10 waiter    number u64 · node u64 · incarnation u64 · sequence u64 · client u64 · position u32 · deadline u64 · db u16 · keys ·
+//!               words, both as count u32 · (length u32 · bytes)* · ACL user, none for `default`
 //!  11 settings  (number u8 · value u64)*  , numbered as in `settings::TABLE`
 //!  12 deletions  known from u64 · (name of the key u64 · its last change u64)*  , see `deletions`
 //!  13 script    body, of one that is there by EVAL alone; the one that was not run for longest comes first

@@ -29,7 +29,7 @@ const ELEMENTS: usize = 16_000;
 const LONG_BYTES: usize = 400_000;
 const REPEATS: usize = 6000;
 /// The database that keeps the original of each large value.
-const ORIGINALS: u8 = 9;
+const ORIGINALS: u16 = 9;
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;

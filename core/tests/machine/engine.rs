@@ -1,7 +1,6 @@
 //! The state machine's promises one by one, over its public border: time, expiry, WATCH, gateways, containment.
 //! Laws over random commands: `laws.rs`.
 
-use steadfast_core::access::DATABASES;
 use steadfast_core::entry::{
     EntryError, Part, decode_op, encode_away, encode_bootstrap, encode_entry, encode_level,
     encode_parcel, encode_register, encode_retire, encode_tick, push_command,
@@ -629,7 +628,7 @@ fn figures_follow_the_state() {
     assert_eq!((stats.keys, stats.expires, stats.avg_ttl_ms), (3, 2, 200));
     assert!(world.machine.used_bytes() > empty);
     world.say("SWAPDB 0 15");
-    assert_eq!(world.machine.database_stats(DATABASES - 1).keys, 3);
+    assert_eq!(world.machine.database_stats(15).keys, 3);
     assert_eq!(world.machine.next_deadline(), Some(UnixMillis(START + 100)));
     world.say("FLUSHALL");
     assert_eq!(world.machine.used_bytes(), empty);

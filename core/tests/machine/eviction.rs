@@ -55,7 +55,7 @@ fn replicas_obey_the_log() {
             let set = words(&format!("SET key:{number} {number:0>60} PX {}", 10_000_000 - number));
             for world in [&mut leader, &mut other] {
                 world.now += 1000;
-                world.run((number % 3) as u8, std::slice::from_ref(&set));
+                world.run((number % 3) as u16, std::slice::from_ref(&set));
             }
             leader.read(&format!("GET key:{}", number / 2));
             let excess = leader.machine.used_bytes().saturating_sub(20_000);
@@ -126,7 +126,7 @@ fn reads_on_other_nodes_count() {
         let (mut told, mut missed) = (0, 0);
         for number in 100..3000_u64 {
             let set = words(&format!("SET key:{number} {number:0>60}"));
-            let mut calls: Vec<(u8, Words)> = vec![(0, set)];
+            let mut calls: Vec<(u16, Words)> = vec![(0, set)];
             let excess = leader.machine.used_bytes().saturating_sub(20_000);
             let victims = if excess > 0 { choose(&leader, excess, 8, number) } else { Vec::new() };
             calls.push((0, eviction::words(&victims)));

@@ -83,7 +83,7 @@ pub enum Check {
 }
 
 /// The leeway of a call; `settled` is the machine it ran on, if that is still in the state that it saw.
-fn leeway(call: &Call, settled: Option<(&Twins, u8)>) -> Vec<Leeway> {
+fn leeway(call: &Call, settled: Option<(&Twins, u16)>) -> Vec<Leeway> {
     let call = call.inner.as_deref().unwrap_or(call);
     let name = call.spec.name;
     let own = EXCEPTIONS.iter().filter(|(its, ..)| *its == name).map(|(_, _, leeway, _)| *leeway);
@@ -105,7 +105,7 @@ fn leeway(call: &Call, settled: Option<(&Twins, u8)>) -> Vec<Leeway> {
 }
 
 /// What Redis is asked instead of a command, and what it has to answer.
-pub fn checks(twins: &Twins, db: u8, call: &Call, ours: &Answer) -> Vec<(Words, Check)> {
+pub fn checks(twins: &Twins, db: u16, call: &Call, ours: &Answer) -> Vec<(Words, Check)> {
     let leeway = leeway(call, call.inner.is_none().then_some((twins, db)));
     if call.spec.name == "DBSIZE" {
         // Redis counts what is over until it has looked at it.
@@ -198,7 +198,7 @@ fn reader(kind: &Answer, key: &[u8]) -> Words {
 }
 
 /// Redis restores our payload, and we restore its own.
-fn payloads(twins: &Twins, db: u8, key: &[u8], payload: &[u8]) -> Vec<(Words, Check)> {
+fn payloads(twins: &Twins, db: u16, key: &[u8], payload: &[u8]) -> Vec<(Words, Check)> {
     let kind = twins.read(db, &[b"TYPE".to_vec(), key.to_vec()]);
     let value = twins.read(db, &reader(&kind, key));
     let copy = reader(&kind, b"restored");

@@ -78,13 +78,13 @@ fn command() -> impl Strategy<Value = Words> {
 #[derive(Clone, Debug)]
 struct Step {
     millis: u64,
-    db: u8,
+    db: u16,
     commands: Vec<Words>,
     transaction: bool,
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    (0_u64..40, 0_u8..2, vec(command(), 1..8), any::<bool>())
+    (0_u64..40, 0_u16..2, vec(command(), 1..8), any::<bool>())
         .prop_map(|(millis, db, commands, transaction)| Step { millis, db, commands, transaction })
 }
 
@@ -109,7 +109,7 @@ fn take(world: &mut World, step: &Step) -> Heard {
         return world.run(step.db, &step.commands);
     }
     let watched = Watched { db: step.db, present: false, revision: 5, key: b"a".to_vec() };
-    let calls: Vec<(u8, Words)> =
+    let calls: Vec<(u16, Words)> =
         step.commands.iter().map(|call| (step.db, call.clone())).collect();
     let mut bytes = Vec::new();
     push_transaction(&mut bytes, 7, crate::world::NO_LIMIT, &[watched], &calls);
@@ -209,15 +209,15 @@ proptest! {
     fn batches_decode_to_what_was_encoded(
         client in any::<u64>(),
         latest in any::<u64>(),
-        db in 0_u8..16,
+        db in any::<u16>(),
         calls in vec(vec(vec(any::<u8>(), 0..9), 1..5), 1..5),
-        watches in vec((0_u8..16, any::<bool>(), any::<u64>(), vec(any::<u8>(), 0..9)), 0..4),
+        watches in vec((any::<u16>(), any::<bool>(), any::<u64>(), vec(any::<u8>(), 0..9)), 0..4),
     ) {
         let watched: Vec<Watched> = watches
             .into_iter()
             .map(|(db, present, revision, key)| Watched { db, present, revision, key })
             .collect();
-        let calls: Vec<(u8, Words)> = calls.into_iter().map(|argv| (db, argv)).collect();
+        let calls: Vec<(u16, Words)> = calls.into_iter().map(|argv| (db, argv)).collect();
         let mut bytes = Vec::new();
         let first: Vec<&[u8]> = calls[0].1.iter().map(Vec::as_slice).collect();
         push_command(&mut bytes, client, UnixMillis(latest), db, &first);
@@ -240,7 +240,7 @@ proptest! {
             })
             .collect();
         prop_assert_eq!(again, watched);
-        let again: Vec<(u8, Words)> = transaction
+        let again: Vec<(u16, Words)> = transaction
             .calls()
             .map(|call| {
                 call.argv_into(&mut argv);

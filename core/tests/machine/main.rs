@@ -6,6 +6,7 @@ mod acl;
 mod allocations;
 mod budgets;
 mod coverage;
+mod databases;
 mod differential;
 mod engine;
 mod events;

@@ -31,7 +31,7 @@ fn fill(world: &mut World, length: usize) -> Vec<String> {
     keys
 }
 
-fn transaction(lines: &[&str]) -> Vec<(u8, Words)> {
+fn transaction(lines: &[&str]) -> Vec<(u16, Words)> {
     lines.iter().map(|line| (0, words(line))).collect()
 }
 
@@ -162,7 +162,7 @@ fn a_full_node_can_delete_every_key() {
         let mut full = with_room(if length < 100 { 4 } else { 12 });
         let keys = fill(&mut full, length);
         let each: Vec<String> = keys.iter().map(|key| format!("DEL {key}")).collect();
-        let calls: Vec<(u8, Words)> = each.iter().map(|line| (0, words(line))).collect();
+        let calls: Vec<(u16, Words)> = each.iter().map(|line| (0, words(line))).collect();
         let (unlink, script) = (format!("UNLINK {}", keys.join(" ")), each.join(";"));
         let forms: [&dyn Fn(&mut World) -> String; 3] =
             [&|world| world.say(&unlink), &|world| world.exec(&[], &calls), &|world| {

@@ -30,7 +30,7 @@ const OFTEN: usize = 100;
 struct Peer {
     redis: Redis,
     wire: Wire,
-    db: u8,
+    db: u16,
     pending: Vec<(String, Words, Check)>,
 }
 
@@ -52,7 +52,7 @@ impl Peer {
         }
     }
 
-    fn expect(&mut self, db: u8, what: &str, asked: Vec<(Words, Check)>) {
+    fn expect(&mut self, db: u16, what: &str, asked: Vec<(Words, Check)>) {
         if self.db != db {
             self.db = db;
             let select = words(&format!("SELECT {db}"));
@@ -104,7 +104,7 @@ impl Run<'_> {
                 }
             }
             Step::Exec(db, calls) => {
-                let queued: Vec<(u8, Words)> =
+                let queued: Vec<(u16, Words)> =
                     calls.iter().map(|call| (*db, call.argv.clone())).collect();
                 let ours = Answer::of(&self.twins.exec(&queued));
                 if let Answer::Array(answers) = &ours {
@@ -129,7 +129,7 @@ impl Run<'_> {
     }
 
     /// What the machines answer: the same from the log and from what is applied.
-    fn ask(&mut self, db: u8, call: &Call) -> Answer {
+    fn ask(&mut self, db: u16, call: &Call) -> Answer {
         let ours = Answer::of(&self.twins.ask_in(db, &call.argv));
         let words: Vec<&[u8]> = call.argv.iter().map(Vec::as_slice).collect();
         let is_read = resolve(&words).is_ok_and(|spec| spec.reader(&words).is_some());

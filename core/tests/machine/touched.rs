@@ -5,7 +5,7 @@ use steadfast_core::entry::push_transaction;
 use crate::world::{CLIENT, NO_LIMIT, World, words};
 
 /// What one request did to keys: `+` changed, `<` read before that, `>` read behind it; `*` for everything.
-fn told(world: &mut World, db: u8, lines: &[&str]) -> String {
+fn told(world: &mut World, db: u16, lines: &[&str]) -> String {
     world.machine.hear_touched(true);
     let heard = if let [line] = lines {
         world.run(db, &[words(line)])

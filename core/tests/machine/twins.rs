@@ -49,7 +49,7 @@ impl Twins {
     }
 
     /// The same in another database.
-    pub fn ask_in(&mut self, db: u8, argv: &[Vec<u8>]) -> Reply<'static> {
+    pub fn ask_in(&mut self, db: u16, argv: &[Vec<u8>]) -> Reply<'static> {
         let mut batch = Vec::new();
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         push_command(&mut batch, 1, NO_LIMIT, db, &argv);
@@ -62,13 +62,13 @@ impl Twins {
     }
 
     /// What a gateway would answer without the log.
-    pub fn as_no_op(&self, db: u8, argv: &[&[u8]]) -> Option<Reply<'static>> {
+    pub fn as_no_op(&self, db: u16, argv: &[&[u8]]) -> Option<Reply<'static>> {
         let Handler::Unless { no_op, .. } = resolve(argv).ok()?.handler else { return None };
         self.world.machine.answer_no_op(no_op, usize::from(db), argv, UnixMillis(self.world.now))
     }
 
     /// Applies a transaction.
-    pub fn exec(&mut self, calls: &[(u8, Words)]) -> Reply<'static> {
+    pub fn exec(&mut self, calls: &[(u16, Words)]) -> Reply<'static> {
         let mut batch = Vec::new();
         push_transaction(&mut batch, 1, NO_LIMIT, &[], calls);
         self.request(&batch)
@@ -81,7 +81,7 @@ impl Twins {
     }
 
     /// Reads from what is applied; both must answer the same.
-    pub fn read(&self, db: u8, argv: &[Vec<u8>]) -> Answer {
+    pub fn read(&self, db: u16, argv: &[Vec<u8>]) -> Answer {
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         let read = |world: &World| {
             let clock = UnixMillis(self.world.now);

@@ -371,7 +371,7 @@ fn hidden_loops_are_counted() {
 }
 
 /// Applies a transaction of `calls` without returning its reply, as a node does that is not the client's gateway.
-fn exec_on_another_node(world: &mut World, calls: &[(u8, Words)]) {
+fn exec_on_another_node(world: &mut World, calls: &[(u16, Words)]) {
     let mut batch = Vec::new();
     push_transaction(&mut batch, CLIENT, NO_LIMIT, &[], calls);
     world.deaf = true;

@@ -233,12 +233,12 @@ pub fn words(line: &str) -> Words {
 }
 
 /// A batch of commands in one database, all of one client.
-pub fn batch(db: u8, commands: &[Words]) -> Vec<u8> {
+pub fn batch(db: u16, commands: &[Words]) -> Vec<u8> {
     batch_of(CLIENT, db, commands)
 }
 
 /// The same of the client of this id.
-pub fn batch_of(client: u64, db: u8, commands: &[Words]) -> Vec<u8> {
+pub fn batch_of(client: u64, db: u16, commands: &[Words]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for command in commands {
         let argv: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
@@ -334,7 +334,7 @@ impl World {
     }
 
     /// Applies commands as one batch in one entry.
-    pub fn run(&mut self, db: u8, commands: &[Words]) -> Heard {
+    pub fn run(&mut self, db: u16, commands: &[Words]) -> Heard {
         let parcel = self.parcel(&batch(db, commands));
         self.entry(&[parcel])
     }
@@ -376,7 +376,7 @@ impl World {
     }
 
     /// Applies a transaction.
-    pub fn exec(&mut self, watched: &[Watched], calls: &[(u8, Words)]) -> String {
+    pub fn exec(&mut self, watched: &[Watched], calls: &[(u16, Words)]) -> String {
         let mut bytes = Vec::new();
         push_transaction(&mut bytes, CLIENT, NO_LIMIT, watched, calls);
         let parcel = self.parcel(&bytes);

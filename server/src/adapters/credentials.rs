@@ -195,6 +195,13 @@ fn certificates(flag: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, 
     }
 }
 
+const ENCRYPTED_KEY: &str = "keys with a passphrase are not supported; remove it with `openssl pkey -in key.pem -out plain.pem`";
+
+/// Whether a PEM file holds a key with a passphrase, in PKCS #8 or in OpenSSL's older format.
+fn is_encrypted(pem: &str) -> bool {
+    pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("Proc-Type: 4,ENCRYPTED")
+}
+
 /// A certificate with its key. `flags` say which files they are in.
 fn identity(
     flags: [&str; 2],
@@ -202,6 +209,9 @@ fn identity(
 ) -> Result<Arc<SingleCertAndKey>, String> {
     let chain = certificates(flags[0], certificate)?;
     let wrong = |why: &dyn fmt::Display| unusable(flags[1], key, why);
+    if fs::read_to_string(key).is_ok_and(|text| is_encrypted(&text)) {
+        return Err(wrong(&ENCRYPTED_KEY));
+    }
     let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(&error))?;
     let signs = ring::sign::any_supported_type(&secret).map_err(|error| wrong(&error))?;
     let certified = CertifiedKey::new(chain, signs);

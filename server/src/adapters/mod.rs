@@ -16,6 +16,7 @@ mod pid_file;
 mod process;
 #[cfg(target_os = "linux")]
 mod readers;
+mod service;
 mod spill;
 mod tls;
 mod unix_socket;
@@ -32,6 +33,7 @@ pub use limits::{fit_open_files, learn_memory_limit};
 pub(crate) use net::TokioNet;
 pub use pid_file::PidFile;
 pub use process::SystemProcess;
+pub use service::{answer_parent, daemonize};
 pub use spill::SpillingAllocator;
 pub use tls::PeerNet;
 pub use watchdog::stop_signal;

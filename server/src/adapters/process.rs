@@ -1,13 +1,13 @@
 //! What Linux tells of this process. Elsewhere nothing is known.
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 
-use super::{allocator, disk, watchdog};
+use super::{allocator, disk, service, watchdog};
 use crate::process::{Process, Usage};
 
 /// The process that this is.
@@ -18,6 +18,9 @@ pub struct SystemProcess;
 const USER_TIME: usize = 11;
 const SYSTEM_TIME: usize = 12;
 const RESIDENT_PAGES: usize = 21;
+
+/// How often a sleep checks for SIGTERM.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Process for SystemProcess {
     fn usage(&self) -> Usage {
@@ -42,6 +45,19 @@ impl Process for SystemProcess {
 
     fn release_memory(&self) {
         allocator::release_memory();
+    }
+
+    fn report_ready(&self) {
+        service::report_ready();
+    }
+
+    fn sleep(&self, duration: Duration) {
+        let began = Instant::now();
+        while let Some(left) = duration.checked_sub(began.elapsed())
+            && !self.is_stop_requested()
+        {
+            std::thread::sleep(left.min(STOP_CHECK_INTERVAL));
+        }
     }
 
     fn request_stop(&self) {

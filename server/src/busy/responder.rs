@@ -290,6 +290,10 @@ impl Login for Responder<'_, '_> {
         }
     }
 
+    fn is_replica(&self) -> bool {
+        crate::discovery::is_replica(self.node.config, self.node.status, self.node.id)
+    }
+
     fn note_wrong_password(&mut self, session: &Session, user: &[u8]) {
         let (client, now) = (self.describe(session), self.log_time_ms);
         log_wrong_password(self.node.acl_log, self.node.config, session, user, client, now);

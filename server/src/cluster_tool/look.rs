@@ -11,7 +11,7 @@ use crate::config::{address, parse_address};
 /// How long a node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// A node, by its line of CLUSTER NODES.
+/// A node, by its line of RAFT NODES.
 #[derive(Debug)]
 pub(super) struct Listed {
     pub(super) id: u64,
@@ -173,7 +173,7 @@ fn tells_nothing(args: &ClusterArgs, why: &io::Error) -> String {
 
 /// The nodes by the one that was named, in the order of their ids.
 fn nodes(args: &ClusterArgs, connection: &mut Link) -> Result<Vec<Listed>, String> {
-    let text = text_of(connection, &["CLUSTER", "NODES"]);
+    let text = text_of(connection, &["RAFT", "NODES"]);
     let text = text.map_err(|why| tells_nothing(args, &why))?;
     let mut nodes: Vec<Listed> = text.lines().filter_map(listed).collect();
     // It was reached where it was named, whatever it announces.

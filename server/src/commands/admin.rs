@@ -180,7 +180,11 @@ fn config_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loca
         return Err(error).into();
     }
     let found = node.config().matching(shared, patterns);
-    let pair = |(name, value): (&str, String)| (Reply::bulk_owned(name), Reply::bulk_owned(value));
+    // Redis returns an exact name as the client spelled it.
+    let pair = |(name, value): (&str, String)| {
+        let asked = patterns.iter().find(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        (Reply::bulk_owned(asked.copied().unwrap_or(name.as_bytes())), Reply::bulk_owned(value))
+    };
     LocalOutcome::Reply(Reply::Map(found.into_iter().map(pair).collect()))
 }
 

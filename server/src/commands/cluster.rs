@@ -1,5 +1,5 @@
 //! What Redis Cluster's clients ask: the nodes are one shard that owns all slots, so no client is ever sent elsewhere.
-//! Table first; handlers below in the same order.
+//! They are refused unless `cluster-enabled` is set. Table first; handlers below in the same order.
 
 use std::fmt::Write as _;
 
@@ -12,6 +12,7 @@ use steadfast_core::reply::Reply;
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
+use crate::config::Config;
 use crate::discovery::{self, KnownNode};
 use crate::session::Session;
 
@@ -89,6 +90,17 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
 
 const LAST_SLOT: usize = SLOTS - 1;
 
+/// Refuses the commands of this family as a standalone Redis does, unless `cluster-enabled` is set.
+pub(crate) fn check_enabled(
+    config: &Config,
+    spec: &CommandSpec<LocalHandler>,
+) -> Result<(), ReplyError> {
+    if config.mode.cluster_enabled || FAMILY.commands.iter().all(|own| own.name != spec.name) {
+        return Ok(());
+    }
+    Err(ReplyError::fixed("ERR This instance has cluster support disabled"))
+}
+
 fn accepted(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Ok)
 }
@@ -145,7 +157,7 @@ fn myid(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome 
 
 /// Lines of `name host:port@bus-port flags master ping-sent pong-received epoch link-state slots`. There is no bus for clients to reach:
 /// the port is said twice.
-fn nodes(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+pub(super) fn nodes(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     let (nodes, term) = (discovery::nodes(node, session), node.status().term());
     let master = nodes.iter().find(|node| node.leads).map(|leader| leader.id);
     let mut lines = String::new();

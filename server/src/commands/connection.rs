@@ -7,6 +7,7 @@ use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, K
 use steadfast_core::error::ReplyError;
 use steadfast_core::number::parse_int;
 use steadfast_core::reply::Reply;
+use steadfast_core::settings::DATABASES_MAX;
 
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, client_type};
@@ -23,7 +24,6 @@ const WRONG_PASSWORD: ReplyError =
     ReplyError::fixed("WRONGPASS invalid username-password pair or user is disabled.");
 const UNPRINTABLE_NAME: ReplyError =
     ReplyError::fixed("ERR Client names cannot contain spaces, newlines or special characters.");
-const DATABASES: i64 = 16;
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
     group: Group::Connection,
@@ -234,6 +234,8 @@ pub(crate) trait Login {
     fn users(&self) -> &Users;
     /// Fails with `LOADING` until the node serves clients.
     fn check_serving(&self) -> Result<()>;
+    /// Whether the node reports itself as a replica.
+    fn is_replica(&self) -> bool;
     /// Logs a failed attempt to authenticate as `user`.
     fn note_wrong_password(&mut self, session: &Session, user: &[u8]);
 }
@@ -249,6 +251,10 @@ impl Login for dyn NodeFacts + '_ {
 
     fn check_serving(&self) -> Result<()> {
         if self.is_serving() { Ok(()) } else { Err(refusal::loading(&self.status().waiting())) }
+    }
+
+    fn is_replica(&self) -> bool {
+        crate::discovery::is_replica(NodeFacts::config(self), self.status(), self.node_id())
     }
 
     fn note_wrong_password(&mut self, session: &Session, user: &[u8]) {
@@ -494,8 +500,8 @@ pub(crate) fn say_hello(
         (text("version"), text(crate::info::REDIS_VERSION)),
         (text("proto"), Reply::Int(if protocol == Protocol::Resp3 { 3 } else { 2 })),
         (text("id"), Reply::Int(session.id as i64)),
-        (text("mode"), text("standalone")),
-        (text("role"), text("master")),
+        (text("mode"), text(node.config().mode.name())),
+        (text("role"), text(if node.is_replica() { "replica" } else { "master" })),
         (text("modules"), Reply::Array(Vec::new())),
     ]))
 }
@@ -519,8 +525,12 @@ fn reset(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalO
     LocalOutcome::Reply(Reply::status("RESET"))
 }
 
-fn select(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let selected = database(argv.get(1).copied().unwrap_or_default());
+fn select(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+    let mut count = node.machine().settings().databases();
+    if !node.is_serving() {
+        count = count.max(NodeFacts::config(node).shared_settings().databases()); // the log is not applied yet
+    }
+    let selected = database(argv.get(1).copied().unwrap_or_default(), count);
     selected
         .map(|db| {
             session.db = db;
@@ -529,10 +539,10 @@ fn select(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> Local
         .into()
 }
 
-/// The database that a SELECT names.
-fn database(word: &[u8]) -> Result<usize> {
+/// The database that a SELECT names, if there are `count` databases.
+fn database(word: &[u8], count: usize) -> Result<usize> {
     match parse_int(word) {
-        Some(db) if (0..DATABASES).contains(&db) => Ok(db as usize),
+        Some(db) if (0..count as i64).contains(&db) => Ok(db as usize),
         Some(index) if i32::try_from(index).is_err() => Err(ReplyError::fixed(
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         )),
@@ -541,11 +551,20 @@ fn database(word: &[u8]) -> Result<usize> {
     }
 }
 
+/// The arguments with which a queued command runs after its transaction. A SELECT that is out of range now must fail then, even if
+/// `databases` has been raised in between, because the commands after it have not run in that database.
+pub(crate) fn planned_select(argv: &[&[u8]], count: usize) -> Vec<Vec<u8>> {
+    match selected_database(argv, DATABASES_MAX) {
+        Some(db) if db >= count => vec![b"SELECT".to_vec(), b"-1".to_vec()],
+        _ => argv.iter().map(|word| word.to_vec()).collect(),
+    }
+}
+
 /// The database that a queued command will select when it runs; none if it selects none.
-pub(crate) fn selected_database(argv: &[&[u8]]) -> Option<usize> {
+pub(crate) fn selected_database(argv: &[&[u8]], count: usize) -> Option<usize> {
     let [name, word] = argv else { return None };
     if !name.eq_ignore_ascii_case(b"SELECT") {
         return None;
     }
-    database(word).ok()
+    database(word, count).ok()
 }

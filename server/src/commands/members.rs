@@ -41,6 +41,16 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             add,
         ),
         help("RAFT|HELP", "7.0.0"),
+        CommandSpec {
+            flags: Flags::NONE,
+            ..command(
+                "RAFT|NODES",
+                Arity::Exactly(2),
+                "",
+                "Returns the nodes in the format of CLUSTER NODES, even without `cluster-enabled`.",
+                super::cluster::nodes,
+            )
+        },
         command(
             "RAFT|PROMOTE",
             Arity::Exactly(3),

@@ -1,11 +1,11 @@
-//! MEMORY, but for what it says of a key (`core/src/commands/memory.rs`); LOLWUT; DEBUG, which is refused, and MODULE, of which there are
+//! MEMORY, but for what it says of a key (`core/src/commands/memory.rs`); LOLWUT; DEBUG (`debug.rs`); and MODULE, of which there are
 //! none. Table first; handlers below in the same order.
 
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
 
 use super::LocalHandler::{self, Plain};
+use super::debug::debug;
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
 use crate::info::Memory;
@@ -32,7 +32,11 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::AtLeast(2),
             Flags::ADMIN.and(Flags::STALE),
             debug,
-            ("A container for debugging commands; it is refused.", "subcommand", "1.0.0"),
+            (
+                "A container for debugging commands; it needs `enable-debug-command`.",
+                "subcommand",
+                "1.0.0",
+            ),
         ),
         command(
             "LOLWUT",
@@ -81,12 +85,6 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
     ],
 };
 
-/// Clients look for the beginning, which is Redis's. There is no setting that would allow it.
-const NO_DEBUG: ReplyError = ReplyError::fixed(
-    "ERR DEBUG command not allowed. This server has none, whatever is set: OBJECT, MEMORY and INFO tell what there is to know, and \
-     `steadfast inspect` what lies on the disk",
-);
-
 /// Below this the doctor has nothing to say, in bytes.
 const LITTLE_MEMORY: u64 = 5 << 20;
 const LITTLE: &str = "Hi Sam, this instance is empty or is using very little memory, my issues detector can't be used in these conditions. Please, leave for your mission on Earth and fill it with some data. The new Sam and I will be back to our programming as soon as I finished rebooting.\n";
@@ -96,10 +94,6 @@ const ISSUES: &str = "Sam, I detected a few issues in this Redis instance memory
 const PEAK_MUCH: f64 = 1.5;
 const FRAGMENTED_MUCH: f64 = 1.4;
 const CLIENT_BYTES_MUCH: u64 = 200 << 10;
-
-fn debug(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    Err(NO_DEBUG).into()
-}
 
 fn lolwut(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     let text = format!("Redis ver. {}\n", crate::info::REDIS_VERSION);
@@ -163,16 +157,14 @@ fn stats(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalO
         (name("lua.caches"), int(memory.scripts)),
         (name("functions.caches"), int(memory.libraries)),
     ];
-    for db in 0..steadfast_core::access::DATABASES {
+    for db in node.machine().databases_in_use() {
         let keys = node.machine().database_stats(db).keys;
-        if keys > 0 {
-            let main = int(memory.overhead_of(keys));
-            let tables = [("main", main), ("expires", int(0))];
-            let tables = tables.map(|(table, bytes)| {
-                (Reply::bulk_owned(format!("overhead.hashtable.{table}")), bytes)
-            });
-            fields.push((Reply::bulk_owned(format!("db.{db}")), Reply::Map(tables.into())));
-        }
+        let main = int(memory.overhead_of(keys));
+        let tables = [("main", main), ("expires", int(0))];
+        let tables = tables.map(|(table, bytes)| {
+            (Reply::bulk_owned(format!("overhead.hashtable.{table}")), bytes)
+        });
+        fields.push((Reply::bulk_owned(format!("db.{db}")), Reply::Map(tables.into())));
     }
     let dataset = memory.dataset();
     fields.extend([

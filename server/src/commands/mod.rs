@@ -7,6 +7,7 @@ mod admin;
 mod clients;
 mod cluster;
 mod connection;
+mod debug;
 mod help;
 mod key_specs;
 mod members;
@@ -18,7 +19,10 @@ mod waiting;
 mod watching;
 
 pub(crate) use about::docs as command_docs;
-pub(crate) use connection::{Login, authenticate, is_open, say_hello, selected_database};
+pub(crate) use cluster::check_enabled;
+pub(crate) use connection::{
+    Login, authenticate, is_open, planned_select, say_hello, selected_database,
+};
 
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use steadfast_replication::gateway::{KnownMember, Role};
 
 use super::LocalHandler::{self, Plain};
 use super::{LocalOutcome, NodeFacts};
-use crate::discovery;
+use crate::discovery::{self, ReportedRole};
 use crate::refusal;
 use crate::session::Session;
 
@@ -100,7 +100,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: Flags::FAST,
             handler: Plain(role),
             docs: Docs {
-                summary: "Returns whether the node leads, and where the leader or the others are.",
+                summary: "Returns the replication role, as INFO reports it.",
                 syntax: "",
                 since: "2.8.12",
                 complexity: "O(1)",
@@ -202,7 +202,6 @@ fn replicaof(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcom
 }
 
 /// At its port a sentinel says that it is one. Otherwise the offset is the applied index.
-/// What a follower's state is follows from whether it knows a leader.
 fn role(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     let text = |text: &str| Reply::bulk_owned(text);
     if session.ends.at_sentinel {
@@ -211,20 +210,18 @@ fn role(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOu
     }
     let index = node.machine().applied_index();
     let offset = i64::try_from(index).unwrap_or(i64::MAX);
-    let nodes = discovery::nodes(node, session);
-    let Some((leader, others)) = nodes.split_first() else {
-        return Err(ReplyError::fixed("ERR internal error: a node without nodes")).into();
-    };
-    LocalOutcome::Reply(Reply::Array(if leader.is_own {
-        let others = others.iter().map(|other| {
-            let words = [other.host.clone(), other.port.to_string(), index.to_string()];
-            Reply::Array(words.into_iter().map(Reply::bulk_owned).collect())
-        });
-        vec![text("master"), Reply::Int(offset), Reply::Array(others.collect())]
-    } else {
-        let follows = node.status().role() == Role::Follower && node.status().leader_id() != 0;
-        let state = if follows { "connected" } else { "connect" };
-        let port = Reply::Int(i64::from(leader.port));
-        vec![text("slave"), text(&leader.host), port, text(state), Reply::Int(offset)]
+    LocalOutcome::Reply(Reply::Array(match discovery::role(node, Some(session)) {
+        ReportedRole::Master(replicas) => {
+            let replicas = replicas.into_iter().map(|replica| {
+                let words = [replica.host, replica.port.to_string(), index.to_string()];
+                Reply::Array(words.into_iter().map(Reply::bulk_owned).collect())
+            });
+            vec![text("master"), Reply::Int(offset), Reply::Array(replicas.collect())]
+        }
+        ReportedRole::Replica { master, is_connected } => {
+            let state = if is_connected { "connected" } else { "connect" };
+            let port = Reply::Int(i64::from(master.port));
+            vec![text("slave"), text(&master.host), port, text(state), Reply::Int(offset)]
+        }
     }))
 }

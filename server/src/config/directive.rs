@@ -1,10 +1,11 @@
 //! What there is to be set: one row each. redis.conf, the command line with its help, CONFIG GET and SET and docs/configuration.md go by
 //! them.
 
+use steadfast_core::glob;
 use steadfast_core::settings::Settings;
 
 use super::form::Form;
-use super::{Config, listeners, own, process, redis};
+use super::{Config, listeners, own, process, redis, server_mode};
 use crate::secret::Secret;
 
 /// See the file's head.
@@ -52,13 +53,24 @@ pub struct Own {
 
 /// All of them.
 pub fn all() -> impl Iterator<Item = &'static Directive> {
-    own::TABLE.iter().chain(listeners::TABLE).chain(process::TABLE).chain(redis::TABLE)
+    own::TABLE
+        .iter()
+        .chain(listeners::TABLE)
+        .chain(process::TABLE)
+        .chain(server_mode::TABLE)
+        .chain(redis::TABLE)
 }
 
 /// Whether the setting of this name, in any case, holds a secret.
 pub(crate) fn is_secret(name: &[u8]) -> bool {
     let is_meant = |own: &str| own.as_bytes().eq_ignore_ascii_case(name);
     all().any(|directive| directive.form.is_secret() && directive.names().any(is_meant))
+}
+
+/// Whether CONFIG GET returns the setting `name` for `pattern`. As in Redis, a hidden setting needs its exact name.
+pub(super) fn is_listed(pattern: &[u8], name: &str) -> bool {
+    pattern == name.as_bytes()
+        || glob::matches(pattern, name.as_bytes()) && !redis::HIDDEN.contains(&name)
 }
 
 /// The one of that name, in lower case.
@@ -110,7 +122,7 @@ impl Directive {
             }
             Effect::Idle(default) => {
                 // What may be said several times says one thing more each time.
-                let earlier = config.idle.get(name).filter(|_| self.form.has_words());
+                let earlier = config.idle.get(name).filter(|_| name == "save");
                 let both = earlier
                     .map(|earlier| format!("{} {value}", earlier.reveal()).trim().to_owned());
                 let is_default = value == default;
@@ -124,6 +136,7 @@ impl Directive {
                     return Ok(Some(format!("{name} is {fixed}, not {value}: {about}")));
                 }
             }
+            Effect::Refused(_) if name == "replicaof" && value.eq_ignore_ascii_case("no one") => {}
             Effect::Refused(allowed) if value != allowed => return Err(about.to_owned()),
             Effect::Refused(_) => {}
         }

@@ -1,5 +1,7 @@
 //! redis.conf, and the command line of redis-server, which says the same: a name and what stands behind it.
 
+use super::directive::{Directive, named};
+use super::form::Form;
 use crate::resp;
 
 /// A directive as somebody has written it.
@@ -33,33 +35,59 @@ pub(super) fn lines(path: &str, text: &str) -> Result<Vec<Line>, String> {
     Ok(found)
 }
 
-/// What the command line of a server says: first a file, if there is one, then `--name` with its words, up to the next name. `--name=word`
-/// is the same as `--name word`.
+/// Parses the command line of a server as `redis-server` does: first a file, if there is one, then `--name` with its values, up to the
+/// next name. `--name=value` and a single argument `--name value` mean the same. A `-` as the first or last argument becomes a first line
+/// that includes standard input.
 ///
 /// # Errors
-/// A sentence that quotes the word that stands where a name should.
+/// A sentence that names the argument that is wrong.
 pub(super) fn arguments(arguments: &[String]) -> Result<(Option<String>, Vec<Line>), String> {
     let (file, rest) = match arguments.split_first() {
-        Some((first, rest)) if !first.starts_with("--") => (Some(first.clone()), rest),
+        Some((first, rest)) if !first.starts_with('-') => (Some(first.clone()), rest),
         _ => (None, arguments),
     };
-    let mut found: Vec<Line> = Vec::new();
-    for word in rest {
-        let Some(name) = word.strip_prefix("--").filter(|name| !name.is_empty()) else {
+    let (mut found, mut reads_stdin) = (Vec::<Line>::new(), false);
+    for (at, word) in rest.iter().enumerate() {
+        let is_value = found.last().is_some_and(needs_value);
+        let flag = word.strip_prefix("--").filter(|flag| !flag.trim().is_empty() && !is_value);
+        if let Some(flag) = flag {
+            found.extend(flag_lines(flag)?);
+        } else if word == "-" && !is_value && (at == 0 || at + 1 == rest.len()) {
+            reads_stdin = true;
+        } else {
             let last = found.last_mut();
             last.ok_or_else(|| format!("`{word}`: a setting begins with --"))?
                 .words
                 .push(word.clone());
-            continue;
-        };
-        let (name, value) = match name.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (name, None),
-        };
-        let (place, name) = (format!("--{name}"), name.to_lowercase());
-        found.push(Line { place, name, words: value.into_iter().collect() });
+        }
+    }
+    // A shell drops the empty value of `--save $RULES`.
+    for line in found.iter_mut().filter(|line| line.name == "save" && line.words.is_empty()) {
+        line.words.push(String::new());
+    }
+    if reads_stdin {
+        let (place, name) = ("-".to_owned(), "include".to_owned());
+        found.insert(0, Line { place, name, words: vec!["-".to_owned()] });
     }
     Ok((file, found))
+}
+
+/// Whether the next argument is this flag's value even if it begins with `--`, as a password may.
+fn needs_value(line: &Line) -> bool {
+    let may_be_bare = |it: &Directive| it.form == Form::YesNo || it.name == "save";
+    line.words.is_empty() && named(&line.name).is_some_and(|it| !may_be_bare(it))
+}
+
+/// Parses one argument, without its leading `--`. Redis appends it to the file, so it may hold values, quotes and several lines.
+fn flag_lines(flag: &str) -> Result<Vec<Line>, String> {
+    let end = flag.find(|c: char| c == '=' || c.is_ascii_whitespace());
+    let (name, rest) = flag.split_at(end.unwrap_or(flag.len()));
+    let place = format!("--{name}");
+    if let Some(value) = rest.strip_prefix('=') {
+        return Ok(vec![Line { place, name: name.to_lowercase(), words: vec![value.to_owned()] }]);
+    }
+    let found = lines(&place, flag)?.into_iter();
+    Ok(found.map(|line| Line { place: format!("--{}", line.name), ..line }).collect())
 }
 
 /// A word as it stands in a file: within quotes if it could be read as anything else.
@@ -74,10 +102,15 @@ pub(super) fn quoted(word: &[u8]) -> String {
 ///
 /// # Errors
 /// What is wrong with it.
-fn split(line: &str) -> Result<Vec<String>, &'static str> {
+pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {
+    const NO_TEXT: &str = "what it says is no UTF-8 text";
+    // Files are decoded lossily, because their comments may be in any encoding.
+    if line.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(NO_TEXT);
+    }
     let words = resp::words(line.as_bytes()).ok_or("a quote is not closed, or stands in a word")?;
     let text = words.into_iter().map(String::from_utf8).collect::<Result<_, _>>();
-    text.map_err(|_| "what it says is no UTF-8 text")
+    text.map_err(|_| NO_TEXT)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Where clients come in besides `port`, where this node calls from, and what clients and nodes are trusted by.
 
+use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use super::Config;
@@ -157,13 +158,14 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "bind-source-addr",
         Form::Word("address"),
-        "the IP address from which this node calls the others of its cluster",
+        "the IP address or host name from which this node calls the others of its cluster",
         Effect::Start(own(
             |c| c.bind_source_addr.map(|address| address.to_string()).unwrap_or_default(),
             |c, text| {
-                let address = Some(text).filter(|text| !text.is_empty()).map(str::parse);
+                let resolve = |host: &str| Some((host, 0).to_socket_addrs().ok()?.next()?.ip());
+                let wrong = "argument is neither an IP address nor a known host";
                 c.bind_source_addr =
-                    address.transpose().map_err(|_| "argument is no IP address")?;
+                    if text.is_empty() { None } else { Some(resolve(text).ok_or(wrong)?) };
                 Ok(())
             },
         )),

@@ -4,12 +4,15 @@
 mod directive;
 mod file;
 mod form;
+mod fsync;
 mod listeners;
 mod own;
 mod process;
 mod redis;
 mod renaming;
 mod rewrite;
+mod server_mode;
+mod sources;
 mod start;
 pub(crate) mod users;
 mod value;
@@ -21,7 +24,6 @@ use std::time::Duration;
 
 use steadfast_core::acl::Users;
 use steadfast_core::error::ReplyError;
-use steadfast_core::glob;
 use steadfast_core::machine::SEMANTICS_LEVEL;
 use steadfast_core::settings::{self, Settings};
 use steadfast_replication::driver::ReplicationConfig;
@@ -39,6 +41,7 @@ pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, all as directives};
 pub use listeners::{AuthClients, TlsSettings};
 pub use process::{LogFormat, LogLevel, LogSettings};
+pub use server_mode::{Allowed, ServerMode};
 pub use start::Started;
 pub use users::UserLine;
 use value::may_be_host;
@@ -88,6 +91,8 @@ pub struct Config {
     pub sentinel_port: u16,
     /// The name that Sentinel clients know the cluster by.
     pub sentinel_master: String,
+    /// Cluster discovery, protected commands and background operation.
+    pub mode: ServerMode,
     /// Durability.
     pub appendfsync: Fsync,
     /// How long a request may wait.
@@ -193,6 +198,7 @@ impl Default for Config {
             announced_parts: AnnouncedParts::default(),
             sentinel_port: 0,
             sentinel_master: "mymaster".to_owned(),
+            mode: ServerMode::default(),
             appendfsync: Fsync::Always,
             request_timeout: Duration::from_secs(10),
             max_request: 1 << 30,
@@ -249,6 +255,8 @@ pub struct AnnouncedParts {
     pub port: u16,
     /// That for TLS; 0 to follow from the other settings.
     pub tls_port: u16,
+    /// The value of `cluster-preferred-endpoint-type`, if it is set.
+    pub endpoint_type: Option<String>,
 }
 
 /// Part of the memory, beyond what the process takes by itself, that data may fill.
@@ -375,7 +383,10 @@ impl Config {
     pub fn announced_at(&self, host: String) -> Announced {
         let (host, port) = parse_address(&self.announce).unwrap_or((host, self.port));
         let parts = &self.announced_parts;
-        let host = [&parts.ip, &parts.hostname, &host].into_iter().find(|host| !host.is_empty());
+        let by_name = parts.endpoint_type.as_deref() == Some("hostname");
+        let preferred = if by_name { &parts.hostname } else { &parts.ip };
+        let host =
+            [preferred, &parts.ip, &parts.hostname, &host].into_iter().find(|it| !it.is_empty());
         let said_or = |said: u16, port: u16| if said > 0 { said } else { port };
         Announced {
             host: host.cloned().unwrap_or_default(),
@@ -523,8 +534,7 @@ impl Config {
     pub fn matching(&self, shared: &Settings, patterns: &[&[u8]]) -> Vec<(&'static str, String)> {
         let patterns: Vec<_> =
             patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-        let fits =
-            |name: &str| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes()));
+        let fits = |name: &str| patterns.iter().any(|pattern| directive::is_listed(pattern, name));
         let of_each = |directive: &'static Directive| {
             let value = directive.show(self);
             value

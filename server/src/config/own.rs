@@ -3,23 +3,19 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use steadfast_replication::storage::Fsync;
-
-use super::Config;
 use super::directive::{Directive, Effect, Own};
 use super::form::Form;
 use super::listeners::FILE;
 use super::renaming::rename;
 use super::users::user_line;
 use super::value::{may_be_host, parse_cluster, parse_duration};
+use super::{Config, fsync};
 use crate::client_memory::ClientsLimit;
 use crate::migration::Import;
 
 pub(super) const PORT: Form = Form::Number(0, 65_535);
 pub(super) const SECONDS: Form = Form::Number(0, i32::MAX as i64);
 const HOST: Form = Form::Word("host");
-const FSYNC: &[(&str, Fsync)] =
-    &[("always", Fsync::Always), ("everysec", Fsync::EverySecond), ("no", Fsync::No)];
 const IMPORTS: &[(&str, Import)] = &[
     ("yes", Import::Yes),
     ("supported", Import::Supported),
@@ -144,7 +140,7 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "acllog-max-len",
-        Form::Number(0, u32::MAX as i64),
+        Form::Number(0, i64::MAX),
         "entries of this node's ACL LOG at the most",
         Effect::Live(own(
             |c| c.acllog_max_len.to_string(),
@@ -354,9 +350,22 @@ pub(super) const TABLE: &[Directive] = &[
         )),
     ),
     directive(
+        "cluster-preferred-endpoint-type",
+        Form::OneOf(&["ip", "hostname", "unknown-endpoint"]),
+        "with `hostname`, this node announces `cluster-announce-hostname` even if `cluster-announce-ip` is set",
+        Effect::Live(own(
+            |c| c.announced_parts.endpoint_type.as_deref().unwrap_or("ip").to_owned(),
+            |c, text| {
+                c.announced_parts.endpoint_type = Some(text.to_owned());
+                Ok(())
+            },
+        )),
+    ),
+    directive(
         "sentinel-port",
         PORT,
-        "a second port for clients, for Sentinel clients that ask whether they have found a sentinel (redis-rs), such as 26379",
+        "a second port for clients, such as 26379, for Sentinel clients that verify roles (redis-rs): ROLE answers `sentinel` there, and \
+         followers report themselves as replicas at `port`",
         Effect::Start(own(
             |c| c.sentinel_port.to_string(),
             |c, text| put(&mut c.sentinel_port, text),
@@ -404,14 +413,9 @@ pub(super) const TABLE: &[Directive] = &[
         "appendfsync",
         Form::OneOf(&["always", "everysec", "no"]),
         "when a write is answered: after it is on disk (always), or before. Then a loss of power takes what was not synced: at most the last \
-         second (everysec), or what the system likes (no). Both are for a node on its own",
-        Effect::Start(own(
-            |c| name_of(FSYNC, c.appendfsync).to_owned(),
-            |c, text| {
-                let known = FSYNC.iter().find(|(name, _)| *name == text);
-                known.map(|(_, fsync)| c.appendfsync = *fsync).ok_or_else(String::new)
-            },
-        )),
+         second (everysec), or what the system likes (no). Both are for a node on its own: a cluster always syncs. CONFIG SET \
+         accepts a weaker value, which takes effect at a start after CONFIG REWRITE",
+        Effect::Live(own(fsync::show, fsync::request)),
     ),
     directive(
         "snapshot-log-bytes",
@@ -458,6 +462,13 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     // ---- what all nodes share ----------------------------------------------------------------------------------------
     directive(
+        "databases",
+        Form::Number(1, i32::MAX as i64),
+        "the number of databases; a value above 65536 means 65536. It never falls below the highest database that contains keys. An unused \
+         database costs nothing, and a used one up to 1.5 MB in addition to `maxmemory`",
+        Effect::Shared,
+    ),
+    directive(
         "notify-keyspace-events",
         Form::Word("classes"),
         "which events of keys are published, in Redis's letters",
@@ -465,7 +476,7 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "maxmemory",
-        Form::Memory(0, i64::MAX as u64),
+        Form::Memory(0, u64::MAX),
         "bytes that all data may take, by a count that is the same on all nodes; 0 for no limit but `memory-limit`",
         Effect::Shared,
     ),

@@ -16,24 +16,23 @@ const SNAPSHOTS: &str = "every write is in the log; `snapshot-log-bytes` says wh
 const NO_PRIMARY: &str = "a node follows no Redis: to copy one, import its data (docs/migrating-from-redis.md); to have several nodes, name them with `cluster`";
 const RAFT: &str = "nodes replicate by Raft, and a write is answered when a quorum has it";
 const WRITES_EVERYWHERE: &str = "every node takes reads and writes";
-const ONE_SHARD: &str =
-    "the nodes answer cluster clients as one shard that owns all slots, and all others as well";
 const NO_BUS: &str = "there is no cluster bus";
 const OWN_CLUSTER: &str =
-    "nodes form a cluster by `cluster`, and it is no Redis Cluster: leave this out";
+    "the nodes are one shard that owns all slots; Raft decides on members and failover (`cluster`)";
 const FORMS: &str = "values take Redis's default forms, the same on every node";
-const DATABASES: &str = "there are 16 databases";
 const STEPS: &str =
     "keys end at their time, and memory is freed and joined in small steps between requests";
 const PROCESS: &str = "the process has no such part, or leaves this to the system";
-const FOREGROUND: &str = "the server stays in the foreground: whoever starts it (systemd, a container, a shell with `&`) keeps it";
 const MODULES: &str = "there are no modules";
 const VICTIMS: &str =
     "each victim is the best of 24 keys, and what goes in a turn is bounded so that nobody waits";
-const NOT_OFFERED: &str = "there is nothing behind it that could be allowed";
-const TLS_CLUSTER: &str = "nodes speak TLS with each other by `tls-cluster`";
+const TESTING: &str = "it exists for the tests of Redis itself";
+const OBSOLETE: &str = "Redis 7.4 ignores it too";
+const TLS_CLUSTER: &str =
+    "there are no Redis replicas; in a cluster, `yes` switches on `tls-cluster` unless that is set";
 const CIPHERS: &str = "keys are agreed on by elliptic curves, and ciphers are AES-GCM and ChaCha20-Poly1305: there is no weaker one to leave out";
-const PASSPHRASE: &str = "keys under a passphrase are not read: write the key without one (openssl pkey -in key.pem -out plain.pem), into a file that only this server may read";
+const PASSPHRASE: &str =
+    "a key without a passphrase does not need it, and a key with one is refused (docs/tls.md)";
 const TICKETS: &str = "clients keep their sessions themselves, as tickets: `tls-session-caching`";
 const SYSLOG: &str = "the log goes to standard output or into `logfile`: what runs the server (systemd, a container's engine) hands it on to syslog";
 const FAULTS: &str = "of a fault the log says where in the server it was, and not which command";
@@ -126,41 +125,27 @@ pub(super) const TABLE: &[Directive] = &[
     idle("replica-priority", &["slave-priority"], COUNT, "100", RAFT),
     idle("replica-serve-stale-data", &["slave-serve-stale-data"], YES_NO, "yes", RAFT),
     idle("tls-replication", &[], YES_NO, "no", TLS_CLUSTER),
-    fixed("replica-read-only", &["slave-read-only"], YES_NO, "no", WRITES_EVERYWHERE),
+    idle("replica-read-only", &["slave-read-only"], YES_NO, "no", WRITES_EVERYWHERE),
     // ---- there is one shard, which owns all slots ----------------------------------------------------------------------
-    fixed("cluster-enabled", &[], YES_NO, "yes", ONE_SHARD),
     idle("cluster-announce-bus-port", &[], COUNT, "0", NO_BUS),
     idle("cluster-announce-human-nodename", &[], TEXT, "", NO_BUS),
-    refused("cluster-allow-pubsubshard-when-down", &[], YES_NO, "yes", OWN_CLUSTER),
-    refused("cluster-allow-reads-when-down", &[], YES_NO, "no", OWN_CLUSTER),
-    refused("cluster-allow-replica-migration", &[], YES_NO, "yes", OWN_CLUSTER),
-    refused("cluster-config-file", &[], TEXT, "nodes.conf", OWN_CLUSTER),
-    refused("cluster-link-sendbuf-limit", &[], MEMORY, "0", OWN_CLUSTER),
-    refused("cluster-migration-barrier", &[], COUNT, "1", OWN_CLUSTER),
-    refused("cluster-node-timeout", &[], COUNT, "15000", OWN_CLUSTER),
-    refused("cluster-port", &[], COUNT, "0", OWN_CLUSTER),
-    refused(
-        "cluster-preferred-endpoint-type",
-        &[],
-        Form::OneOf(&["ip", "hostname", "unknown-endpoint"]),
-        "ip",
-        OWN_CLUSTER,
-    ),
-    refused(
-        "cluster-replica-no-failover",
-        &["cluster-slave-no-failover"],
-        YES_NO,
-        "no",
-        OWN_CLUSTER,
-    ),
-    refused(
+    idle("cluster-allow-pubsubshard-when-down", &[], YES_NO, "yes", OWN_CLUSTER),
+    idle("cluster-allow-reads-when-down", &[], YES_NO, "no", OWN_CLUSTER),
+    idle("cluster-allow-replica-migration", &[], YES_NO, "yes", OWN_CLUSTER),
+    idle("cluster-config-file", &[], TEXT, "nodes.conf", OWN_CLUSTER),
+    idle("cluster-link-sendbuf-limit", &[], Form::Memory(0, u64::MAX), "0", OWN_CLUSTER),
+    idle("cluster-migration-barrier", &[], COUNT, "1", OWN_CLUSTER),
+    idle("cluster-node-timeout", &[], COUNT, "15000", OWN_CLUSTER),
+    idle("cluster-port", &[], COUNT, "0", OWN_CLUSTER),
+    idle("cluster-replica-no-failover", &["cluster-slave-no-failover"], YES_NO, "no", OWN_CLUSTER),
+    idle(
         "cluster-replica-validity-factor",
         &["cluster-slave-validity-factor"],
         COUNT,
         "10",
         OWN_CLUSTER,
     ),
-    refused("cluster-require-full-coverage", &[], YES_NO, "yes", OWN_CLUSTER),
+    idle("cluster-require-full-coverage", &[], YES_NO, "yes", OWN_CLUSTER),
     // ---- values: their forms follow Redis's defaults -------------------------------------------------------------------
     idle("hash-max-listpack-entries", &["hash-max-ziplist-entries"], COUNT, "512", FORMS),
     idle("list-compress-depth", &[], COUNT, "0", FORMS),
@@ -174,7 +159,6 @@ pub(super) const TABLE: &[Directive] = &[
     idle("stream-node-max-bytes", &[], MEMORY, "4096", FORMS),
     idle("zset-max-listpack-value", &["zset-max-ziplist-value"], MEMORY, "64", FORMS),
     idle("list-max-listpack-size", &["list-max-ziplist-size"], INTEGER, "-2", FORMS),
-    fixed("databases", &[], COUNT, "16", DATABASES),
     // ---- memory is freed in steps, by itself ---------------------------------------------------------------------------
     idle("active-defrag-cycle-max", &[], COUNT, "25", STEPS),
     idle("active-defrag-cycle-min", &[], COUNT, "1", STEPS),
@@ -195,10 +179,10 @@ pub(super) const TABLE: &[Directive] = &[
     idle("lazyfree-lazy-user-flush", &[], YES_NO, "no", STEPS),
     // ---- the process ---------------------------------------------------------------------------------------------------
     idle("always-show-logo", &[], YES_NO, "no", PROCESS),
-    idle("aof_rewrite_cpulist", &[], TEXT, "", PROCESS),
-    idle("bgsave_cpulist", &[], TEXT, "", PROCESS),
-    idle("bio_cpulist", &[], TEXT, "", PROCESS),
-    idle("server_cpulist", &[], TEXT, "", PROCESS),
+    idle("aof-rewrite-cpulist", &["aof_rewrite_cpulist"], TEXT, "", PROCESS),
+    idle("bgsave-cpulist", &["bgsave_cpulist"], TEXT, "", PROCESS),
+    idle("bio-cpulist", &["bio_cpulist"], TEXT, "", PROCESS),
+    idle("server-cpulist", &["server_cpulist"], TEXT, "", PROCESS),
     idle("crash-memcheck-enabled", &[], YES_NO, "yes", PROCESS),
     idle("disable-thp", &[], YES_NO, "yes", PROCESS),
     idle("ignore-warnings", &[], TEXT, "", PROCESS),
@@ -214,18 +198,8 @@ pub(super) const TABLE: &[Directive] = &[
     idle("shutdown-on-sigint", &[], Form::Words("options"), "default", PROCESS),
     idle("shutdown-on-sigterm", &[], Form::Words("options"), "default", PROCESS),
     idle("shutdown-timeout", &[], COUNT, "10", PROCESS),
-    refused("daemonize", &[], YES_NO, "no", FOREGROUND),
-    idle("supervised", &[], Form::OneOf(&["no", "systemd", "upstart", "auto"]), "no", FOREGROUND),
-    refused("loadmodule", &[], Form::Words("path arguments"), "", MODULES),
-    refused("enable-debug-command", &[], Form::OneOf(&["no", "yes", "local"]), "no", NOT_OFFERED),
-    refused("enable-module-command", &[], Form::OneOf(&["no", "yes", "local"]), "no", NOT_OFFERED),
-    refused(
-        "enable-protected-configs",
-        &[],
-        Form::OneOf(&["no", "yes", "local"]),
-        "no",
-        NOT_OFFERED,
-    ),
+    idle("socket-mark-id", &[], COUNT, "0", PROCESS),
+    idle("enable-module-command", &[], Form::OneOf(&["no", "yes", "local"]), "no", MODULES),
     // ---- what is done in another way, or has nothing to be about -------------------------------------------------------
     idle("hide-user-data-from-log", &[], YES_NO, "no", FAULTS),
     idle("maxmemory-eviction-tenacity", &[], COUNT, "10", VICTIMS),
@@ -236,8 +210,32 @@ pub(super) const TABLE: &[Directive] = &[
     idle("syslog-ident", &[], TEXT, "redis", SYSLOG),
     idle("tls-ciphers", &[], TEXT, "", CIPHERS),
     idle("tls-ciphersuites", &[], TEXT, "", CIPHERS),
-    refused("tls-client-key-file-pass", &[], SECRET, "", PASSPHRASE),
+    idle("tls-client-key-file-pass", &[], SECRET, "", PASSPHRASE),
     idle("tls-dh-params-file", &[], TEXT, "", CIPHERS),
-    refused("tls-key-file-pass", &[], SECRET, "", PASSPHRASE),
+    idle("tls-key-file-pass", &[], SECRET, "", PASSPHRASE),
     idle("tls-session-cache-size", &[], COUNT, "20480", TICKETS),
+    // ---- hidden and obsolete -------------------------------------------------------------------------------------------
+    idle("cluster-ping-interval", &[], COUNT, "0", TESTING),
+    idle("key-load-delay", &[], INTEGER, "0", TESTING),
+    idle("loading-process-events-interval-bytes", &[], COUNT, "2097152", TESTING),
+    idle("rdb-key-save-delay", &[], INTEGER, "0", TESTING),
+    idle("use-exit-on-panic", &[], YES_NO, "no", TESTING),
+    idle("watchdog-period", &[], COUNT, "0", TESTING),
+    idle("list-max-ziplist-entries", &[], TEXT, "", OBSOLETE),
+    idle("list-max-ziplist-value", &[], TEXT, "", OBSOLETE),
+    idle("lua-replicate-commands", &[], TEXT, "", OBSOLETE),
+];
+
+/// Settings that no pattern of CONFIG GET matches.
+pub(super) const HIDDEN: [&str; 10] = [
+    "aof-disable-auto-gc",
+    "cluster-ping-interval",
+    "key-load-delay",
+    "list-max-ziplist-entries",
+    "list-max-ziplist-value",
+    "loading-process-events-interval-bytes",
+    "lua-replicate-commands",
+    "rdb-key-save-delay",
+    "use-exit-on-panic",
+    "watchdog-period",
 ];

@@ -1,14 +1,10 @@
 //! From a command line, and the file that it may name, to a node's settings. What is said later holds.
 
-use std::fs;
-use std::io::{self, Read};
-
 use super::Config;
 use super::directive::named;
 use super::file::{self, Line};
-
-/// Files that include each other, at the most.
-const INCLUDES_MAX: usize = 16;
+use super::sources::{Sources, absolute};
+use crate::secret::Secret;
 
 /// The variable that has flags for where neither a file nor the command line says anything.
 const SETTINGS: &str = "STEADFAST_SETTINGS";
@@ -20,6 +16,8 @@ pub struct Started {
     pub config: Config,
     /// What was set and has no effect, for the log: a sentence each.
     pub notes: Vec<String>,
+    /// The settings that were read from standard input, for a background process that cannot read them again.
+    pub stdin: Secret,
 }
 
 impl Config {
@@ -32,13 +30,12 @@ impl Config {
         arguments: &[String],
         environment: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Started, String> {
-        let (path, given) = file::arguments(arguments)?;
-        let mut lines = of_environment(&environment(SETTINGS).unwrap_or_default())?;
-        if let Some(path) = &path {
-            read(path, 0, &mut lines)?;
-        }
-        lines.extend(given);
-        let file = path.filter(|path| path != "-");
+        let (file, given) = file::arguments(arguments)?;
+        let defaults = of_environment(&environment(SETTINGS).unwrap_or_default())?;
+        let mut sources = Sources::with_defaults(defaults);
+        file.iter().try_for_each(|path| sources.read(path, 0))?;
+        sources.add(given, 0)?;
+        let (lines, stdin) = sources.finish();
         let (mut config, mut notes) = (Self { file, ..Self::default() }, Vec::new());
         let has = |name: &str| lines.iter().any(|line| line.name == name);
         let is_named = has("node-id");
@@ -47,13 +44,17 @@ impl Config {
         }
         for line in &lines {
             let Line { place, name, words } = line;
-            let directive = named(name).ok_or_else(|| {
-                format!("{place}: there is no setting `{name}` (docs/configuration.md lists them)")
-            })?;
+            let directive = named(name).ok_or_else(|| unknown(place, name))?;
             let note = directive.start(&mut config, words);
             let words = words.join(" ");
             let words = directive.form.quote(&words);
             notes.extend(note.map_err(|why| format!("{place} {words}: {why}"))?);
+        }
+        config.dir = absolute(config.dir.as_ref()); // backup scripts read it with CONFIG GET
+        notes.extend(config.adopt_appendfsync());
+        // Replication that was to be encrypted must not run in plain text.
+        if config.idle.get("tls-replication").is_some_and(|value| value.reveal() == "yes") {
+            config.tls.cluster |= !config.members.is_empty() && !has("tls-cluster");
         }
         if !config.members.is_empty() && !is_named {
             return Err("--cluster needs --node-id: which of the nodes is this one?".to_owned());
@@ -63,8 +64,17 @@ impl Config {
         }
         config.read_users()?;
         config.validate()?;
-        Ok(Started { config, notes })
+        Ok(Started { config, notes, stdin: stdin.into() })
     }
+}
+
+fn unknown(place: &str, name: &str) -> String {
+    if name == "sentinel" {
+        return format!(
+            "{place}: this server cannot run as a Sentinel, and needs none: every node answers Sentinel clients (docs/discovery.md)"
+        );
+    }
+    format!("{place}: there is no setting `{name}` (docs/configuration.md lists them)")
 }
 
 /// What the environment says, as flags: the image has what differs in a container there.
@@ -78,33 +88,10 @@ fn of_environment(text: &str) -> Result<Vec<Line>, String> {
     Ok(found.into_iter().map(named).collect())
 }
 
-/// The lines of a file, and of those that it includes, where it does. `-` is standard input.
-fn read(path: &str, depth: usize, into: &mut Vec<Line>) -> Result<(), String> {
-    let cannot = |error: io::Error| format!("cannot read the settings in {path}: {error}");
-    let text = if path == "-" {
-        let mut text = String::new();
-        io::stdin().read_to_string(&mut text).map_err(cannot)?;
-        text
-    } else {
-        fs::read_to_string(path).map_err(cannot)?
-    };
-    for line in file::lines(path, &text)? {
-        if line.name != "include" {
-            into.push(line);
-            continue;
-        }
-        if depth == INCLUDES_MAX {
-            return Err(format!("{}: files include each other without end", line.place));
-        }
-        for included in &line.words {
-            read(included, depth + 1, into)?;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn start(line: &str) -> Result<Started, String> {
@@ -149,7 +136,7 @@ mod tests {
     #[test]
     fn what_is_said_for_redis_is_taken() {
         let line = "--appendonly yes --maxmemory 256mb --maxmemory-policy allkeys-lru --save 900 1 --save 300 10";
-        let Started { config, notes } = start(line).expect("it starts");
+        let Started { config, notes, .. } = start(line).expect("it starts");
         let save = config.matching(&steadfast_core::settings::Settings::default(), &[b"save"]);
         assert_eq!(save, [("save", "900 1 300 10".to_owned())]);
         assert!(
@@ -167,7 +154,6 @@ mod tests {
             ("--port x", "--port x: argument couldn't be parsed into an integer"),
             ("--port", "--port : wrong number of arguments"),
             ("--replicaof redis 6379", "a node follows no Redis"),
-            ("--daemonize yes", "stays in the foreground"),
             ("--tls-cluster yes", "needs --tls-cert-file"),
             ("--node-id 2", "--node-id needs --cluster"),
             ("--cluster 1=a:1", "--cluster needs --node-id"),

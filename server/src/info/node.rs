@@ -6,6 +6,7 @@ use steadfast_replication::gateway::{KnownMember, Role, StateHealth};
 
 use super::{Asked, Fields, REDIS_VERSION, Value};
 use crate::config::address;
+use crate::discovery::{self, ReportedRole};
 use crate::secret::Secret;
 
 const NO_COMMIT: &str = "00000000";
@@ -19,7 +20,7 @@ pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
     out.put("redis_git_dirty", 0);
     out.put("redis_build_id", format!("steadfast-{}", env!("CARGO_PKG_VERSION")));
     out.put("steadfast_version", env!("CARGO_PKG_VERSION"));
-    out.put("redis_mode", "standalone");
+    out.put("redis_mode", config.mode.name());
     let known = Some(&usage.system).filter(|system| !system.is_empty());
     out.put("os", known.map_or(std::env::consts::OS, |system| system));
     out.put("arch_bits", usize::BITS);
@@ -64,10 +65,29 @@ pub(super) fn clients(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) 
     out.put("total_blocking_keys_on_nokey", holdings.ending_keys);
 }
 
-/// Every node takes writes, so each says that it is a master.
-pub(super) fn replication(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
-    out.put("role", "master");
-    out.put("connected_slaves", 0);
+pub(super) fn replication(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) {
+    let offset = node.machine().applied_index();
+    match discovery::role(node, session) {
+        ReportedRole::Master(replicas) => {
+            out.put("role", "master");
+            out.put("connected_slaves", replicas.len());
+            for (number, replica) in replicas.iter().enumerate() {
+                let address = format!("ip={},port={}", replica.host, replica.port);
+                let state = format!("{address},state=online,offset={offset},lag=0");
+                out.put(format!("slave{number}"), state);
+            }
+        }
+        ReportedRole::Replica { master, is_connected } => {
+            out.put("role", "slave");
+            out.put("master_host", master.host);
+            out.put("master_port", master.port);
+            out.put("master_link_status", if is_connected { "up" } else { "down" });
+            out.put("master_sync_in_progress", 0);
+            out.put("slave_repl_offset", offset);
+            out.put("slave_read_only", 0);
+            out.put("connected_slaves", 0);
+        }
+    }
     out.put("master_failover_state", "no-failover");
     out.put("master_replid", format!("{:040x}", node.machine().cluster_id()));
     out.put("master_replid2", "0".repeat(40));
@@ -126,7 +146,6 @@ pub(super) fn raft(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     }
 }
 
-/// The nodes answer cluster clients, as one shard.
-pub(super) fn cluster(_: Asked<'_>, out: &mut Fields) {
-    out.put("cluster_enabled", 1);
+pub(super) fn cluster(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
+    out.put("cluster_enabled", node.config().mode.cluster_enabled);
 }

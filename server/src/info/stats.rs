@@ -69,12 +69,10 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
 }
 
 pub(super) fn keyspace(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
-    for db in 0..steadfast_core::access::DATABASES {
+    for db in node.machine().databases_in_use() {
         let stats = node.machine().database_stats(db);
-        if stats.keys > 0 {
-            let keys = format!("keys={},expires={},", stats.keys, stats.expires);
-            let ends = format!("avg_ttl={},subexpiry={}", stats.avg_ttl_ms, stats.subexpiry);
-            out.put(format!("db{db}"), keys + &ends);
-        }
+        let keys = format!("keys={},expires={},", stats.keys, stats.expires);
+        let ends = format!("avg_ttl={},subexpiry={}", stats.avg_ttl_ms, stats.subexpiry);
+        out.put(format!("db{db}"), keys + &ends);
     }
 }

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use steadfast_core::access::DATABASES;
 use steadfast_core::number::parse_int;
 use steadfast_core::reply::Reply;
+use steadfast_core::settings::DATABASES_MAX;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
@@ -59,6 +59,8 @@ pub(super) struct Copier<S> {
     /// The database that the source has selected, and the one that the target has.
     db: u64,
     selected: u64,
+    /// The number of databases that the target has.
+    databases: u64,
     in_multi: bool,
 }
 
@@ -73,6 +75,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             evicted: 0,
             db: 0,
             selected: 0,
+            databases: 0,
             in_multi: false,
         }
     }
@@ -116,11 +119,12 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     /// Sees to it that what is written meets what was expected.
     pub(super) async fn begin(&mut self, before: Before) -> Result<(), String> {
         self.evicted = self.evicted_keys().await?;
+        self.databases = self.count_databases().await?;
         if before == Before::Kept {
             return Ok(());
         }
         let mut keys = 0;
-        for db in 0..DATABASES as u64 {
+        for db in 0..self.databases {
             keys += self.size_of(db).await?;
         }
         self.empties = keys > 0;
@@ -170,6 +174,34 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         ))
     }
 
+    /// Finds the target's number of databases by a binary search with SELECT, because the user may not be allowed to run CONFIG GET.
+    async fn count_databases(&mut self) -> Result<u64, String> {
+        let (mut present, mut absent) = (0, DATABASES_MAX as u64);
+        while absent - present > 1 {
+            let db = u64::midpoint(present, absent);
+            match self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await {
+                Ok(()) => present = db,
+                Err(why) if why.contains("DB index is out of range") => absent = db,
+                Err(why) => return Err(why),
+            }
+        }
+        self.ask_ok(&[b"SELECT", self.selected.to_string().as_bytes()]).await?;
+        Ok(absent)
+    }
+
+    /// Gives the target at least as many databases as a backup had, before its keys arrive.
+    async fn raise_databases(&mut self, count: &[u8]) -> Result<(), String> {
+        if parse_int(count).is_some_and(|count| count > self.databases as i64) {
+            self.ask_ok(&[b"CONFIG", b"SET", b"databases", count]).await?;
+            self.databases = self.count_databases().await?;
+        }
+        Ok(())
+    }
+
+    fn beyond_databases(&self, what: &str) -> String {
+        format!("{what} beyond database {} (raise the setting `databases`)", self.databases - 1)
+    }
+
     async fn size_of(&mut self, db: u64) -> Result<i64, String> {
         self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
         self.selected = db;
@@ -206,6 +238,9 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                     self.tally.left_alone += 1;
                     return Ok(());
                 };
+                if let Some(count) = text.strip_prefix(b"databases ") {
+                    return self.raise_databases(count).await;
+                }
                 match shared.take_setting(&text) {
                     Some(words) => self.target.send(&words, &mut self.tally).await,
                     None => Ok(()),
@@ -237,7 +272,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
 
     /// Selects a database; false if there is none of that number.
     async fn select(&mut self, db: u64) -> Result<bool, String> {
-        if db >= DATABASES as u64 {
+        if db >= self.databases {
             return Ok(false);
         }
         if self.selected != db {
@@ -255,7 +290,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             return Ok(());
         }
         if !self.select(db).await? {
-            self.tally.leave_out(format!("keys beyond database {}", DATABASES - 1), &named);
+            self.tally.leave_out(self.beyond_databases("keys"), &named);
             return Ok(());
         }
         let later = if self.puts_off() { PUT_OFF_MS } else { 0 };
@@ -303,7 +338,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             return Ok(());
         }
         if !self.select(self.db).await? {
-            self.tally.leave_out(format!("commands beyond database {}", DATABASES - 1), &example);
+            self.tally.leave_out(self.beyond_databases("commands"), &example);
             return Ok(());
         }
         if self.puts_off() && put_off(&mut words) {
@@ -323,7 +358,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         self.target.finish(&mut self.tally).await?;
         self.look_at_evictions().await?;
         if self.puts_off() {
-            for db in 0..DATABASES as u64 {
+            for db in 0..self.databases {
                 if self.size_of(db).await? > 0 {
                     self.put_back().await?;
                     self.put_back_fields().await?;

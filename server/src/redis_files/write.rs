@@ -3,7 +3,6 @@
 
 use std::io::{self, Write};
 
-use steadfast_core::access::DATABASES;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::rdb::{FOOTER_BYTES, crc64};
 use steadfast_core::reply::Reply;
@@ -154,7 +153,7 @@ pub fn write_state(
 ) -> io::Result<Option<u64>> {
     let mut bytes = Vec::new();
     let mut file = RdbWriter::for_state(machine, reads, &mut bytes);
-    for db in 0..DATABASES {
+    for db in machine.databases_in_use() {
         let mut cursor = b"0".to_vec();
         loop {
             let found = read(machine, db, &[b"SCAN", &cursor, b"COUNT", KEYS_AT_ONCE]);

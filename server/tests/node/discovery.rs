@@ -6,7 +6,10 @@ use redis::cluster::ClusterClient;
 use redis::sentinel::Sentinel;
 
 use crate::harness::{Client, Node, TempDir, free_port, refusal, wait_for, words};
+use crate::reference::{Server, test_on_node_and_redis};
 use crate::three_nodes::Cluster;
+
+const ENABLED: &str = "--cluster-enabled yes";
 
 /// A reply as words, arrays in brackets.
 fn said(client: &mut Client, argv: &[&str]) -> String {
@@ -17,10 +20,11 @@ fn said(client: &mut Client, argv: &[&str]) -> String {
 #[test]
 fn a_node_alone_is_a_whole_cluster() {
     let (dir, told_dir) = (TempDir::new(), TempDir::new());
-    let node = Node::start(dir.path(), &[]);
+    let node = Node::start(dir.path(), &[ENABLED]);
     let told = Node::start(
         told_dir.path(),
         &[
+            ENABLED,
             "--cluster-announce-ip",
             "cache.example",
             "--cluster-announce-port",
@@ -51,6 +55,8 @@ fn a_node_alone_is_a_whole_cluster() {
     assert!(said(&mut client, &["CLIENT", "INFO"]).contains(&format!(" laddr=127.0.0.1:{port} ")));
     for (asked, found) in [
         (["CLUSTER", "INFO"].as_slice(), "cluster_enabled:1\r\ncluster_state:ok\r\n"),
+        (&["CLUSTER", "HELP"], "[CLUSTER <subcommand> "),
+        (&["INFO", "cluster"], "# Cluster\r\ncluster_enabled:1\r\n"),
         (&["CLUSTER", "SHARDS"], "[[slots [0 16383] nodes [[id "),
         (&["SENTINEL", "MASTERS"], "[[name mymaster ip 127.0.0.1 port 8 "),
         (&["SENTINEL", "MYID"], &name),
@@ -60,16 +66,84 @@ fn a_node_alone_is_a_whole_cluster() {
         let reply = said(&mut client, asked);
         assert!(reply.starts_with(found), "{asked:?}: {reply}");
     }
+    assert!(said(&mut client, &["HELLO"]).contains(" mode cluster role master "));
     for word in ["READONLY", "READWRITE", "ASKING"] {
         assert_eq!(said(&mut client, &[word]), "OK");
     }
+}
+
+fn assert_standalone(client: &mut Client) {
+    for command in ["CLUSTER NODES", "CLUSTER SLOTS", "CLUSTER INFO", "CLUSTER HELP", "READONLY"] {
+        let argv: Vec<&str> = command.split(' ').collect();
+        assert_eq!(client.refused(&argv), "ERR This instance has cluster support disabled");
+    }
+    let info = said(client, &["INFO"]);
+    let in_script = said(client, &["EVAL", "return redis.call('INFO')", "0"]);
+    for line in ["cluster_enabled:0", "redis_mode:standalone", "role:master", "connected_slaves:0"]
+    {
+        assert!(info.contains(line) && in_script.contains(line), "{line}");
+    }
+    let role = said(client, &["ROLE"]);
+    assert!(role.starts_with("[master ") && role.ends_with(" []]"), "{role}");
+    assert!(said(client, &["HELLO"]).contains(" mode standalone role master "));
+    assert_eq!(said(client, &["CONFIG", "GET", "cluster-enabled"]), "[cluster-enabled no]");
+}
+
+/// Without `cluster-enabled` a server is a standalone Redis.
+fn standalone_by_default(server: Server) {
+    server.run("", |connect| assert_standalone(&mut connect()));
+}
+
+test_on_node_and_redis!(standalone_by_default);
+
+/// So is each of three nodes, and Sentinel clients still find the leader.
+#[test]
+fn three_nodes_are_standalone_by_default() {
+    let cluster = Cluster::start(&[]);
+    for node in &cluster.nodes {
+        let mut client = node.client();
+        assert_standalone(&mut client);
+        wait_for("the leader is named", || {
+            let master = said(&mut client, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
+            (master == format!("[127.0.0.1 {}]", cluster.nodes[cluster.leader()].port))
+                .then_some(())
+        });
+    }
+}
+
+/// With a sentinel port, followers are replicas in ROLE, INFO and HELLO, which redis-rs verifies before it reads from one.
+#[test]
+fn redis_rs_finds_a_replica() {
+    let mut cluster = Cluster::start(&[]);
+    let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
+    cluster.nodes.iter().for_each(|node| drop(node.client()));
+    for (node, port) in cluster.nodes.iter_mut().zip(&ports) {
+        node.kill();
+        node.restart_once_with(&["--sentinel-port", &port.to_string()]);
+    }
+    let mut clients: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
+    let urls = ports.iter().map(|port| format!("redis://127.0.0.1:{port}")).collect();
+    let mut sentinel = Sentinel::build::<String>(urls).expect("the addresses are well formed");
+    wait_for("a replica is found", || sentinel.replica_for("mymaster", None).ok());
+    wait_for("ROLE, INFO and HELLO agree on one master and two replicas", || {
+        let roles = clients.iter_mut().map(|client| {
+            let replies = [&["ROLE"][..], &["INFO"], &["HELLO"]].map(|argv| said(client, argv));
+            let has =
+                |texts: [&str; 3]| replies.iter().zip(texts).all(|(it, text)| it.contains(text));
+            let is_master = has(["[master ", "role:master\r\nconnected_slaves:2", "role master"]);
+            (is_master, has(["[slave ", "\nrole:slave", "role replica"]))
+        });
+        let mut roles: Vec<_> = roles.collect();
+        roles.sort_unstable();
+        (roles == [(false, true), (false, true), (true, false)]).then_some(())
+    });
 }
 
 /// Slots and their keys.
 #[test]
 fn slots_and_keys() {
     let dir = TempDir::new();
-    let node = Node::start(dir.path(), &[]);
+    let node = Node::start(dir.path(), &[ENABLED]);
     let mut client = node.client();
     assert_eq!(said(&mut client, &["SET", "{foo}1", "x"]), "OK");
     assert_eq!(said(&mut client, &["CLUSTER", "KEYSLOT", "{foo}1"]), "12182");
@@ -93,7 +167,7 @@ fn slots_and_keys() {
 /// Every node names all of them, where each has announced itself, and the same leader; one that is gone is said to be down.
 #[test]
 fn three_nodes_name_each_other() {
-    let mut cluster = Cluster::start(&[]);
+    let mut cluster = Cluster::start(&[ENABLED]);
     cluster.nodes.iter().for_each(|node| drop(node.client()));
     let leader = cluster.leader();
     let place = |node: &Node| format!("[127.0.0.1 {}]", node.port);
@@ -127,8 +201,13 @@ fn three_nodes_name_each_other() {
 /// A node that is told while it runs where clients find it tells the others.
 #[test]
 fn addresses_change_while_nodes_run() {
-    let cluster =
-        Cluster::start(&["--cluster-announce-port", "7", "--cluster-announce-bus-port", "8"]);
+    let cluster = Cluster::start(&[
+        ENABLED,
+        "--cluster-announce-port",
+        "7",
+        "--cluster-announce-bus-port",
+        "8",
+    ]);
     let [one, two] = [0, 1].map(|at| cluster.nodes[at].client());
     let (mut one, mut two) = (one, two);
     let names = |client: &mut Client, address: &str| {
@@ -161,7 +240,7 @@ fn addresses_change_while_nodes_run() {
 /// redis-rs, as a cluster and by sentinels, over the death of the leader.
 #[test]
 fn redis_rs_finds_the_nodes() {
-    let mut cluster = Cluster::start(&[]);
+    let mut cluster = Cluster::start(&[ENABLED]);
     let sentinels: Vec<u16> = (0..3).map(|_| free_port()).collect();
     for (node, port) in cluster.nodes.iter_mut().zip(&sentinels) {
         node.kill();

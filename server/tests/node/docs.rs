@@ -155,7 +155,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("HRANDFIELD", REPEATED),
     ("HSCAN", "a large hash is in another order, which is the same on every node"),
     ("INFO", "is of this node; has a section and fields of this server (watching.md)"),
-    ("DEBUG", "is refused, whatever is set"),
+    (
+        "DEBUG",
+        "has ERROR, HELP, LOG, OBJECT, PROTOCOL and SLEEP; RELOAD, DICT-RESIZING, PAUSE-CRON, QUICKLIST-PACKED-THRESHOLD and \
+         SET-ACTIVE-EXPIRE have no effect",
+    ),
     ("LATENCY|DOCTOR", EVENTS),
     ("LATENCY|GRAPH", EVENTS),
     ("LATENCY|HISTORY", EVENTS),
@@ -209,7 +213,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "SAVE",
         "never needed for durability; saves this node only, and holds up only the connection that asks",
     ),
-    ("ROLE", "the offset is the applied index; at `--sentinel-port` it says `sentinel`"),
+    (
+        "ROLE",
+        "the offset is the applied index; at `--sentinel-port` it says `sentinel`; every node is a master by default (discovery.md)",
+    ),
     (
         "SHUTDOWN",
         "SAVE, NOSAVE, NOW and FORCE are the same: every acknowledged write is in the log",
@@ -368,6 +375,9 @@ Made from the table of settings (`server/src/config`). A node takes them from a 
 command line; what is said later holds:
 
     steadfast server /etc/redis.conf --port 6380 --save 900 1 --save 300 10
+
+A flag and its values may be one argument (`\"--save 900 1\"`). `include` takes wildcards, and `-` reads standard input. Relative paths start
+in `dir`, as in Redis; a file to read that is not there is looked for in the working directory.
 
 Flags in the environment's `STEADFAST_SETTINGS` hold where neither says anything: the image has some there (docs/operating.md).
 

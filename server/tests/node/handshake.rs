@@ -686,7 +686,6 @@ fn help_and_counters() {
     hold(
         &mut node.client(),
         &[
-            ("CLUSTER HELP", "[+CLUSTER <subcommand> …"),
             ("CONFIG HELP", "[+CONFIG <subcommand> …"),
             ("MODULE HELP", "[+MODULE <subcommand> …"),
             ("RAFT HELP", "[+RAFT <subcommand> …"),

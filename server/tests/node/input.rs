@@ -174,9 +174,6 @@ fn start_up_refusals_say_what_to_do() {
     assert!(said.contains("--node-id"), "{said}");
     let said = refusal(&["server", "--dir", &path, "--node-id", "9", "--cluster", three]);
     assert!(said.contains('9'), "{said}");
-    let lazy = ["--node-id", "1", "--cluster", three, "--appendfsync", "everysec"];
-    let said = refusal(&[&["server", "--dir", &path][..], &lazy[..]].concat());
-    assert!(said.contains("appendfsync"), "{said}");
 
     let mut node = Node::start(dir.path(), &[]);
     node.client();

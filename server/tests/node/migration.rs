@@ -13,7 +13,7 @@ use crate::harness::{Node, TempDir, free_port, refusal, said, steadfast, wait_fo
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis-7.0");
 
-/// One of those files, with a key more that has no place here: there are 16 databases.
+/// One of those files, with a key more that has no place here: there are 16 databases by default.
 fn with_too_much(name: &str) -> Vec<u8> {
     let mut file = fs::read(Path::new(FILES).join(name)).expect("it is part of the repository");
     if !name.ends_with("rdb") {

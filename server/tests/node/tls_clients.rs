@@ -267,7 +267,7 @@ fn ports_are_told() {
     let (peer, sentinel) = (free_port(), free_port().to_string());
     let cluster = format!("1={HOST}:{peer}");
     let more = ["--cluster", &cluster, "--node-id", "1", "--sentinel-port", &sentinel];
-    let node = Node::start(&[&identity.flags()[..], &more].concat());
+    let node = Node::start(&[&identity.flags()[..], &more, &["--cluster-enabled yes"]].concat());
     let mut client = node.client(&who);
     let port = client.call("CONFIG GET port").expect("it holds");
     let port = port.trim_start_matches("[port ").trim_end_matches(']');
@@ -303,8 +303,13 @@ fn ports_are_told() {
 fn a_port_wants_its_files() {
     let text = refusal(&["--tls-port", "1", "--tls-cert-file", "c.pem"]);
     assert!(text.contains("--tls-key-file") && text.contains("--tls-auth-clients no"), "{text}");
-    let text = refusal(&["--tls-port", "1", "--tls-key-file-pass", "secret"]);
-    assert!(text.contains("keys under a passphrase are not read"), "{text}");
+    let (authority, dir) = (authority(), TempDir::new());
+    let identity = Identity::new(HOST, &authority, &authority);
+    let key = dir.path().join("key.pem").display().to_string();
+    std::fs::write(&key, "-----BEGIN ENCRYPTED PRIVATE KEY-----\n").expect("it is writable");
+    let more = ["--tls-port", "1", "--tls-key-file", &key, "--tls-key-file-pass", "secret"];
+    let text = refusal(&[&identity.flags()[..], &more].concat());
+    assert!(text.contains("keys with a passphrase are not supported"), "{text}");
 }
 
 /// A client can complete a handshake while a script runs. Old and new connections get `BUSY`, and both work afterwards.

@@ -10,6 +10,12 @@ from harness.processes import wait_until
 HOST = "127.0.0.1"
 
 
+@pytest.fixture
+def redis_cluster(start_cluster):
+    """Three nodes that answer the discovery commands of Redis Cluster."""
+    return start_cluster("--cluster-enabled", "yes")
+
+
 def sentinel_client(cluster):
     return Sentinel([(HOST, port) for port in cluster.ports], socket_timeout=5)
 
@@ -53,7 +59,8 @@ def test_sentinel_does_not_find_an_unknown_master_name(cluster):
 
 
 @pytest.mark.parametrize("read_from_replicas", [False, True], ids=["primary_reads", "replica_reads"])
-def test_cluster_client_sees_one_shard(cluster, read_from_replicas):
+def test_cluster_client_sees_one_shard(redis_cluster, read_from_replicas):
+    cluster = redis_cluster
     with cluster_client(cluster, read_from_replicas=read_from_replicas) as client:
         assert client.set("{a}1", "x")
         assert client.get("{a}1") == b"x"
@@ -79,7 +86,8 @@ def test_sentinel_client_follows_a_failover(cluster):
     cluster.wait()
 
 
-def test_cluster_client_follows_a_failover(cluster):
+def test_cluster_client_follows_a_failover(redis_cluster):
+    cluster = redis_cluster
     with cluster_client(cluster) as client:
         leader = cluster.leader()
         assert client.incr("counter") == 1

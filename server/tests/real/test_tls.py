@@ -69,7 +69,8 @@ def cluster_ports(module_processes, binary, trusted):
     ports = [free_port() for _ in range(3)]
     members = ",".join(f"{node_id}=127.0.0.1:{free_port()}" for node_id in (1, 2, 3))
     for node_id, port in enumerate(ports, start=1):
-        start_tls_node(module_processes, binary, trusted, port, "--node-id", node_id, "--cluster", members, "--tls-cluster", "yes")
+        flags = ["--node-id", node_id, "--cluster", members, "--tls-cluster", "yes", "--cluster-enabled", "yes"]
+        start_tls_node(module_processes, binary, trusted, port, *flags)
     for port in ports:
         wait_for_ping(host="localhost", port=port, **tls_options(trusted, trusted.client))
     return ports

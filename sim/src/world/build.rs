@@ -11,7 +11,7 @@ use prost::Message as _;
 use steadfast_core::machine::SEMANTICS_LEVEL;
 use steadfast_replication::formation::Member;
 use steadfast_replication::wire::PeerFrame;
-use steadfast_server::config::Config;
+use steadfast_server::config::{Config, ServerMode};
 use steadfast_server::{Parts, Placement, run};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
@@ -166,6 +166,7 @@ fn config_of(id: u64, plan: &Plan) -> Config {
     Config {
         port: CLIENT_PORT,
         protected_mode: false, // clients are other hosts
+        mode: ServerMode { cluster_enabled: true, ..ServerMode::default() }, // clients ask CLUSTER SLOTS
         node_id: id,
         members: match id {
             _ if count == 1 => Vec::new(),

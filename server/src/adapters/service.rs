@@ -1,0 +1,97 @@
+//! Running as a service: `daemonize`, and the readiness notification for systemd.
+//!
+//! A daemon is a second start of this program. Its standard input is one end of a socket pair. The parent sends the settings that it has
+//! read from its own standard input, and the daemon answers with `READY` or with the error that ended its start.
+
+use std::env;
+use std::io::{self, Read, Write};
+use std::net::Shutdown;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::process::{Command, Stdio};
+
+use crate::config::Config;
+
+/// Set in the environment of the background process.
+const IS_DAEMON: &str = "STEADFAST_DAEMON";
+/// The address at which systemd waits for the notification (`man sd_notify`).
+const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
+const READY: &str = "READY=1\n";
+/// The daemon's `pidfile` if none is set, as in Redis.
+const DEFAULT_PID_FILE: &str = "/var/run/redis.pid";
+
+/// Carries out `daemonize`, and returns whether another process now runs the server. `arguments` and `stdin` are the sources of `config`.
+///
+/// # Errors
+/// The reason why the background process did not start.
+pub fn daemonize(config: &mut Config, arguments: &[String], stdin: &str) -> Result<bool, String> {
+    let is_supervised = config.mode.supervisor.is_some() && env::var_os(NOTIFY_SOCKET).is_some();
+    // A container ends with its first process.
+    if !config.mode.daemonize || is_supervised || std::process::id() == 1 {
+        return Ok(false);
+    }
+    let failed = |error: io::Error| format!("cannot start in the background: {error}");
+    if env::var_os(IS_DAEMON).is_some() {
+        rustix::process::setsid().map_err(|error| failed(error.into()))?;
+        if config.pidfile.is_empty() {
+            DEFAULT_PID_FILE.clone_into(&mut config.pidfile);
+        }
+        return Ok(false);
+    }
+    match spawn_daemon(arguments, stdin).map_err(failed)? {
+        answer if answer == READY => Ok(true),
+        answer if answer.is_empty() => {
+            Err("the background process ended during its start: see `logfile`".to_owned())
+        }
+        answer => Err(answer),
+    }
+}
+
+fn spawn_daemon(arguments: &[String], stdin: &str) -> io::Result<String> {
+    let (mut own_end, daemons_end) = UnixStream::pair()?;
+    Command::new(env::current_exe()?)
+        .arg("server")
+        .args(arguments)
+        .env(IS_DAEMON, "1")
+        .stdin(OwnedFd::from(daemons_end))
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()?;
+    own_end.write_all(stdin.as_bytes())?;
+    own_end.shutdown(Shutdown::Write)?;
+    let mut answer = String::new();
+    own_end.read_to_string(&mut answer)?;
+    Ok(answer)
+}
+
+/// Sends the result of the start to the waiting parent, if this process is a daemon. Only the first call has an effect.
+pub fn answer_parent(text: &str) {
+    if env::var_os(IS_DAEMON).is_some()
+        && let Ok(descriptor) = io::stdin().as_fd().try_clone_to_owned()
+    {
+        let mut parent = UnixStream::from(descriptor);
+        // The parent may be gone, and then no process waits for the answer.
+        let _ = parent.write_all(text.as_bytes()).and_then(|()| parent.shutdown(Shutdown::Write));
+    }
+}
+
+/// Reports to the daemon's parent and to systemd that the start has succeeded.
+pub(super) fn report_ready() {
+    answer_parent(READY);
+    if let Some(address) = env::var_os(NOTIFY_SOCKET)
+        && let Err(error) = notify(address.as_bytes())
+    {
+        tracing::warn!("cannot report readiness to systemd at {}: {error}", address.display());
+    }
+}
+
+fn notify(address: &[u8]) -> io::Result<usize> {
+    let socket = UnixDatagram::unbound()?;
+    #[cfg(target_os = "linux")]
+    if let Some(name) = address.strip_prefix(b"@") {
+        use std::os::{linux::net::SocketAddrExt, unix::net::SocketAddr};
+        return socket.send_to_addr(READY.as_bytes(), &SocketAddr::from_abstract_name(name)?);
+    }
+    socket.send_to(READY.as_bytes(), std::ffi::OsStr::from_bytes(address))
+}
