@@ -52,11 +52,7 @@ impl<'a> Asked<'a> {
             name: spec.name,
             categories: Categories::of(spec.name, group, spec.flags, writes),
             is_open: spec.flags.has(Flags::NO_AUTH),
-            keys: if group == Group::PubSub {
-                Vec::new() // shard channels stand where keys would
-            } else {
-                uses(spec, writes == Some(true), argv)
-            },
+            keys: uses(spec, argv),
             argv,
         }
     }

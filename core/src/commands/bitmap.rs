@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use super::repetition::{STRING_WORK_PER_BYTE, check_repeated_keys};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Expiry, Txn, View};
 use crate::bits::{self, Encoding, Overflow};
 use crate::error::{ReplyError, Result};
@@ -26,7 +26,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BITCOUNT",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(bitcount),
             docs: Docs {
@@ -39,7 +39,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BITFIELD",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE.variable()),
             flags: Flags::DENY_OOM,
             handler: Handler::Either { changes: says_change, write: bitfield, read: bitfield_ro },
             docs: Docs {
@@ -52,7 +52,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BITFIELD_RO",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(bitfield_ro),
             docs: Docs {
@@ -65,7 +65,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BITOP",
             arity: Arity::AtLeast(4),
-            keys: Keys::Range { first: 2, last: -1, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 2,
+                last: -1,
+                flags: [KeyFlags::OW_UPDATE, KeyFlags::RO_ACCESS],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(bitop),
             docs: Docs {
@@ -78,7 +82,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BITPOS",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(bitpos),
             docs: Docs {
@@ -91,7 +95,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GETBIT",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(getbit),
             docs: Docs {
@@ -104,7 +108,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SETBIT",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::DENY_OOM,
             handler: Handler::Unless { no_op: setbit_no_op, write: setbit },
             docs: Docs {

@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::args::Args;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, wrong_arity};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys, wrong_arity};
 use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
@@ -17,7 +17,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "DELEX",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE.variable()),
             flags: Flags::FAST,
             handler: Handler::Write(delex),
             docs: Docs {
@@ -30,7 +30,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "DELIFEQ",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: Flags::FAST,
             handler: Handler::Write(delifeq),
             docs: Docs {
@@ -43,7 +43,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "DIGEST",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(digest),
             docs: Docs {

@@ -27,7 +27,7 @@ pub(super) const FAMILY: Family = Family {
             name: "PING",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::FAST,
+            flags: Flags::FAST.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Read(ping),
             docs: Docs {
                 summary: "Returns the server's liveliness response.",

@@ -2,7 +2,7 @@
 //! tests/scripts/generic.
 
 use super::args::Args;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Txn, View};
 use crate::accesses::PastUse;
 use crate::error::{ReplyError, Result};
@@ -17,8 +17,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "DUMP",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(dump),
             docs: Docs {
                 summary: "Returns a serialized representation of the value stored at a key.",
@@ -30,7 +30,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "RESTORE",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::OW_UPDATE),
             flags: Flags::DENY_OOM.and(Flags::DANGEROUS),
             handler: Handler::Write(restore),
             docs: Docs {

@@ -3,7 +3,7 @@
 //! and M. Kleppmann, "How to do distributed locking", 2016. Scripts: tests/scripts/string.
 
 use super::args::Args;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Txn, View};
 use crate::canary::{Canary, is_planted};
 use crate::error::{ReplyError, Result};
@@ -15,7 +15,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "FENCE",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(fence),
             docs: Docs {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::args::Args;
 use super::lookup::wrong_subcommand;
 use super::scripting::kill;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
 use crate::functions::{Function, Libraries, Library, Present};
@@ -21,7 +21,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "FCALL",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 2 },
+            keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_UPDATE },
             flags: Flags::NO_SCRIPT,
             handler: Handler::Script { is_read_only: is_no_writes, write: fcall },
             docs: Docs {
@@ -34,7 +34,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "FCALL_RO",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 2 },
+            keys: Keys::Counted { at: 2, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NO_SCRIPT,
             handler: Handler::Script { is_read_only: |_, _| true, write: fcall_ro },
             docs: Docs {
@@ -48,7 +48,9 @@ pub(super) const FAMILY: Family = Family {
             name: "FUNCTION|DELETE",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: Flags::NO_SCRIPT
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(delete),
             docs: Docs {
                 summary: "Deletes a library and its functions.",
@@ -74,7 +76,9 @@ pub(super) const FAMILY: Family = Family {
             name: "FUNCTION|FLUSH",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: Flags::NO_SCRIPT
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(flush),
             docs: Docs {
                 summary: "Deletes all libraries and functions.",
@@ -100,7 +104,9 @@ pub(super) const FAMILY: Family = Family {
             name: "FUNCTION|KILL",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: Flags::NO_SCRIPT
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_ONE_SUCCEEDED),
             handler: Handler::Read(kill),
             docs: Docs {
                 summary: "Terminates a function during execution.",
@@ -113,7 +119,7 @@ pub(super) const FAMILY: Family = Family {
             name: "FUNCTION|LIST",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: Flags::NO_SCRIPT.and(Flags::NONDETERMINISTIC_ORDER),
             handler: Handler::Read(list),
             docs: Docs {
                 summary: "Returns information about all libraries.",
@@ -126,7 +132,10 @@ pub(super) const FAMILY: Family = Family {
             name: "FUNCTION|LOAD",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT.and(Flags::DENY_OOM),
+            flags: Flags::NO_SCRIPT
+                .and(Flags::DENY_OOM)
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(load),
             docs: Docs {
                 summary: "Creates a library.",
@@ -139,7 +148,10 @@ pub(super) const FAMILY: Family = Family {
             name: "FUNCTION|RESTORE",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT.and(Flags::DENY_OOM),
+            flags: Flags::NO_SCRIPT
+                .and(Flags::DENY_OOM)
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(restore),
             docs: Docs {
                 summary: "Restores all libraries from a payload.",
@@ -152,7 +164,10 @@ pub(super) const FAMILY: Family = Family {
             name: "FUNCTION|STATS",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: Flags::NO_SCRIPT
+                .and(Flags::NONDETERMINISTIC)
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_SPECIAL),
             handler: Handler::Read(stats),
             docs: Docs {
                 summary: "Returns information about a function during execution.",

@@ -6,7 +6,7 @@ use super::args::Args;
 use super::expiry::{ExpiryOption, deadline_or_past};
 use super::no_op::nothing_to_delete;
 use super::scan::{self, ScanOptions, Scanned};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{DATABASES, KeyFacts, Txn, TypeName, View};
 use crate::budget::REPLY_BYTES;
 use crate::canary::{Canary, is_planted};
@@ -21,7 +21,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "COPY",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RO_ACCESS, KeyFlags::OW_UPDATE],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(copy),
             docs: Docs {
@@ -34,8 +38,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "DEL",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
-            flags: Flags::NONE,
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RM_DELETE },
+            flags: Flags::REQUEST_MULTI_SHARD.and(Flags::RESPONSE_AGG_SUM),
             handler: Handler::Unless { no_op: nothing_to_delete, write: del },
             docs: Docs {
                 summary: "Deletes one or more keys.",
@@ -47,8 +51,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "EXISTS",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
-            flags: Flags::FAST,
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO },
+            flags: Flags::FAST.and(Flags::REQUEST_MULTI_SHARD).and(Flags::RESPONSE_AGG_SUM),
             handler: Handler::Read(exists),
             docs: Docs {
                 summary: "Determines whether one or more keys exist.",
@@ -60,7 +64,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "EXPIRE",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(expire),
             docs: Docs {
@@ -73,7 +77,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "EXPIREAT",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(expireat),
             docs: Docs {
@@ -86,7 +90,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "EXPIRETIME",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(expiretime),
             docs: Docs {
@@ -100,7 +104,9 @@ pub(super) const FAMILY: Family = Family {
             name: "KEYS",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::DANGEROUS,
+            flags: Flags::DANGEROUS
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::NONDETERMINISTIC_ORDER),
             handler: Handler::Read(keys),
             docs: Docs {
                 summary: "Returns all key names that match a pattern.",
@@ -112,7 +118,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "MOVE",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(move_key),
             docs: Docs {
@@ -125,7 +131,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PERSIST",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(persist),
             docs: Docs {
@@ -138,7 +144,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PEXPIRE",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(pexpire),
             docs: Docs {
@@ -151,7 +157,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PEXPIREAT",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(pexpireat),
             docs: Docs {
@@ -164,7 +170,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PEXPIRETIME",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(pexpiretime),
             docs: Docs {
@@ -177,8 +183,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PTTL",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
-            flags: Flags::FAST,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
             handler: Handler::Read(pttl),
             docs: Docs {
                 summary: "Returns the expiration time in milliseconds of a key.",
@@ -191,7 +197,9 @@ pub(super) const FAMILY: Family = Family {
             name: "RANDOMKEY",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::NONE,
+            flags: Flags::REQUEST_ALL_SHARDS
+                .and(Flags::RESPONSE_SPECIAL)
+                .and(Flags::NONDETERMINISTIC),
             handler: Handler::Read(randomkey),
             docs: Docs {
                 summary: "Returns a random key name from the database.",
@@ -203,7 +211,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "RENAME",
             arity: Arity::Exactly(3),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::OW_UPDATE],
+            },
             flags: Flags::NONE,
             handler: Handler::Write(rename),
             docs: Docs {
@@ -216,7 +228,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "RENAMENX",
             arity: Arity::Exactly(3),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::OW_INSERT],
+            },
             flags: Flags::FAST,
             handler: Handler::Write(renamenx),
             docs: Docs {
@@ -230,7 +246,7 @@ pub(super) const FAMILY: Family = Family {
             name: "SCAN",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::NONE,
+            flags: Flags::NONDETERMINISTIC.and(Flags::REQUEST_SPECIAL).and(Flags::RESPONSE_SPECIAL),
             handler: Handler::Read(scan),
             docs: Docs {
                 summary: "Iterates over the key names in the database.",
@@ -242,8 +258,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "TOUCH",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
-            flags: Flags::FAST,
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO },
+            flags: Flags::FAST.and(Flags::REQUEST_MULTI_SHARD).and(Flags::RESPONSE_AGG_SUM),
             handler: Handler::Read(touch),
             docs: Docs {
                 summary: "Returns the number of existing keys out of those specified.",
@@ -255,8 +271,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "TTL",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
-            flags: Flags::FAST,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
             handler: Handler::Read(ttl),
             docs: Docs {
                 summary: "Returns the expiration time in seconds of a key.",
@@ -268,7 +284,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "TYPE",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(type_of),
             docs: Docs {
@@ -281,8 +297,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "UNLINK",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
-            flags: Flags::FAST,
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RM_DELETE },
+            flags: Flags::FAST.and(Flags::REQUEST_MULTI_SHARD).and(Flags::RESPONSE_AGG_SUM),
             handler: Handler::Unless { no_op: nothing_to_delete, write: del },
             docs: Docs {
                 summary: "Deletes one or more keys.",

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::args::Args;
 use super::lookup::radius_target;
 use super::zset::member::zadd;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Txn, View};
 use crate::collections::{Zset, ZsetRef};
 use crate::error::{ReplyError, Result};
@@ -23,7 +23,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEOADD",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(geoadd),
             docs: Docs {
@@ -36,7 +36,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEODIST",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(geodist),
             docs: Docs {
@@ -49,7 +49,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEOHASH",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(geohash),
             docs: Docs {
@@ -62,7 +62,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEOPOS",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(geopos),
             docs: Docs {
@@ -75,7 +75,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEORADIUS",
             arity: Arity::AtLeast(6),
-            keys: Keys::Radius,
+            keys: Keys::Radius { from: 6 },
             flags: Flags::DENY_OOM,
             handler: Handler::Either {
                 changes: |argv| radius_target(argv).is_some(),
@@ -92,7 +92,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEORADIUSBYMEMBER",
             arity: Arity::AtLeast(5),
-            keys: Keys::Radius,
+            keys: Keys::Radius { from: 5 },
             flags: Flags::DENY_OOM,
             handler: Handler::Either {
                 changes: |argv| radius_target(argv).is_some(),
@@ -109,7 +109,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEORADIUSBYMEMBER_RO",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(georadiusbymember_ro),
             docs: Docs {
@@ -122,7 +122,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEORADIUS_RO",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(georadius_ro),
             docs: Docs {
@@ -135,7 +135,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEOSEARCH",
             arity: Arity::AtLeast(7),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(geosearch),
             docs: Docs {
@@ -148,7 +148,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GEOSEARCHSTORE",
             arity: Arity::AtLeast(8),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::OW_UPDATE, KeyFlags::RO_ACCESS],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(geosearchstore),
             docs: Docs {

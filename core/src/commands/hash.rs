@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use super::scan::{self, ScanOptions, Scanned};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, random};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys, random};
 use crate::access::{Txn, View};
 use crate::budget::REPLY_BYTES;
 use crate::collections::{Hash, HashRef};
@@ -18,7 +18,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HDEL",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::FAST,
             handler: Handler::Write(hdel),
             docs: Docs {
@@ -31,7 +31,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HEXISTS",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(hexists),
             docs: Docs {
@@ -44,7 +44,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HGET",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(hget),
             docs: Docs {
@@ -57,8 +57,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HGETALL",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC_ORDER,
             handler: Handler::Read(hgetall),
             docs: Docs {
                 summary: "Returns all fields and values in a hash.",
@@ -70,7 +70,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HINCRBY",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hincrby),
             docs: Docs {
@@ -84,7 +84,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HINCRBYFLOAT",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hincrbyfloat),
             docs: Docs {
@@ -97,8 +97,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HKEYS",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC_ORDER,
             handler: Handler::Read(hkeys),
             docs: Docs {
                 summary: "Returns all fields in a hash.",
@@ -110,7 +110,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HLEN",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(hlen),
             docs: Docs {
@@ -123,7 +123,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HMGET",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(hmget),
             docs: Docs {
@@ -136,7 +136,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HMSET",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hmset),
             docs: Docs {
@@ -149,8 +149,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HRANDFIELD",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(hrandfield),
             docs: Docs {
                 summary: "Returns one or more random fields from a hash.",
@@ -162,8 +162,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HSCAN",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(hscan),
             docs: Docs {
                 summary: "Iterates over fields and values of a hash.",
@@ -175,7 +175,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HSET",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hset),
             docs: Docs {
@@ -188,7 +188,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HSETNX",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hsetnx),
             docs: Docs {
@@ -201,7 +201,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HSTRLEN",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(hstrlen),
             docs: Docs {
@@ -214,8 +214,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HVALS",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC_ORDER,
             handler: Handler::Read(hvals),
             docs: Docs {
                 summary: "Returns all values in a hash.",

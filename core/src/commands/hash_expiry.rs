@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::args::Args;
 use super::expiry::{ExpiryOption, deadline_or_past, invalid};
 use super::repetition::refuse_repetition;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Txn, View};
 use crate::budget::ELEMENT_BYTES;
 use crate::collections::Hash;
@@ -28,7 +28,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HEXPIRE",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hexpire),
             docs: Docs {
@@ -41,7 +41,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HEXPIREAT",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hexpireat),
             docs: Docs {
@@ -54,7 +54,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HEXPIRETIME",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(hexpiretime),
             docs: Docs {
@@ -67,7 +67,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HGETDEL",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: Flags::FAST,
             handler: Handler::Write(hgetdel),
             docs: Docs {
@@ -80,7 +80,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HGETEX",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(hgetex),
             docs: Docs {
@@ -93,7 +93,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HPERSIST",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(hpersist),
             docs: Docs {
@@ -106,7 +106,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HPEXPIRE",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hpexpire),
             docs: Docs {
@@ -119,7 +119,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HPEXPIREAT",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hpexpireat),
             docs: Docs {
@@ -132,7 +132,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HPEXPIRETIME",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(hpexpiretime),
             docs: Docs {
@@ -145,7 +145,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HPTTL",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(hpttl),
             docs: Docs {
@@ -158,7 +158,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HSETEX",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(hsetex),
             docs: Docs {
@@ -171,7 +171,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "HTTL",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(httl),
             docs: Docs {

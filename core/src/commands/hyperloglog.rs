@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use super::repetition::{STRING_WORK_PER_BYTE, check_repeated_keys};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Expiry, Txn, View};
 use crate::budget::REPLY_BYTES;
 use crate::error::{ReplyError, Result};
@@ -24,7 +24,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PFADD",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Unless { no_op: pfadd_no_op, write: pfadd },
             docs: Docs {
@@ -37,7 +37,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PFCOUNT",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RW_ACCESS },
             flags: Flags::NONE,
             handler: Handler::Read(pfcount),
             docs: Docs {
@@ -50,7 +50,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PFDEBUG",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_ACCESS),
             flags: Flags::DENY_OOM.and(Flags::ADMIN).and(Flags::DANGEROUS),
             handler: Handler::Write(pfdebug),
             docs: Docs {
@@ -63,7 +63,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PFMERGE",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: -1,
+                flags: [KeyFlags::RW_ACCESS_INSERT, KeyFlags::RO_ACCESS],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(pfmerge),
             docs: Docs {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::args::Args;
 use super::expiry::Lifetime;
 use super::string::tell;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Expiry, Txn};
 use crate::error::{ReplyError, Result};
 use crate::number::{Extended, int_bytes, parse_double, parse_int};
@@ -18,7 +18,7 @@ pub(super) const FAMILY: Family = Family {
     commands: &[CommandSpec {
         name: "INCREX",
         arity: Arity::AtLeast(2),
-        keys: Keys::at(1),
+        keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
         flags: Flags::FAST.and(Flags::DENY_OOM),
         handler: Handler::Write(increx),
         docs: Docs {

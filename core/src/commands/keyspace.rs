@@ -18,7 +18,7 @@ pub(super) const FAMILY: Family = Family {
             name: "DBSIZE",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::FAST,
+            flags: Flags::FAST.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_AGG_SUM),
             handler: Handler::Read(dbsize),
             docs: Docs {
                 summary: "Returns the number of keys in the database.",
@@ -31,7 +31,9 @@ pub(super) const FAMILY: Family = Family {
             name: "FLUSHALL",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::DANGEROUS,
+            flags: Flags::DANGEROUS
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(flushall),
             docs: Docs {
                 summary: "Removes all keys from all databases.",
@@ -44,7 +46,9 @@ pub(super) const FAMILY: Family = Family {
             name: "FLUSHDB",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::DANGEROUS,
+            flags: Flags::DANGEROUS
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(flushdb),
             docs: Docs {
                 summary: "Removes all keys from the current database.",
@@ -70,7 +74,7 @@ pub(super) const FAMILY: Family = Family {
             name: "TIME",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::FAST.and(Flags::STALE),
+            flags: Flags::FAST.and(Flags::STALE).and(Flags::NONDETERMINISTIC),
             handler: Handler::Read(time),
             docs: Docs {
                 summary: "Returns the log time.",

@@ -8,7 +8,7 @@ use core::ops::Range;
 
 use super::args::Args;
 use super::no_op::{nothing_to_move, nothing_to_pop};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, wrong_arity};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys, wrong_arity};
 use crate::access::{Txn, View};
 use crate::budget::REPLY_BYTES;
 use crate::collections::{End, List};
@@ -23,7 +23,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LINDEX",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(lindex),
             docs: Docs {
@@ -36,7 +36,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LINSERT",
             arity: Arity::Exactly(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(linsert),
             docs: Docs {
@@ -49,7 +49,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LLEN",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(llen),
             docs: Docs {
@@ -62,7 +62,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LMOVE",
             arity: Arity::Exactly(5),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(lmove),
             docs: Docs {
@@ -76,7 +80,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LMPOP",
             arity: Arity::AtLeast(4),
-            keys: Keys::Counted { at: 1 },
+            keys: Keys::Counted { at: 1, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: Flags::NONE,
             handler: Handler::Write(lmpop),
             docs: Docs {
@@ -89,7 +93,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LPOP",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: Flags::FAST,
             handler: Handler::Unless { no_op: nothing_to_pop, write: lpop },
             docs: Docs {
@@ -102,7 +106,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LPOS",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(lpos),
             docs: Docs {
@@ -115,7 +119,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LPUSH",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(lpush),
             docs: Docs {
@@ -128,7 +132,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LPUSHX",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(lpushx),
             docs: Docs {
@@ -141,7 +145,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LRANGE",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(lrange),
             docs: Docs {
@@ -154,7 +158,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LREM",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::NONE,
             handler: Handler::Write(lrem),
             docs: Docs {
@@ -167,7 +171,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LSET",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(lset),
             docs: Docs {
@@ -180,7 +184,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LTRIM",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::NONE,
             handler: Handler::Write(ltrim),
             docs: Docs {
@@ -193,7 +197,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "RPOP",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: Flags::FAST,
             handler: Handler::Unless { no_op: nothing_to_pop, write: rpop },
             docs: Docs {
@@ -206,7 +210,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "RPOPLPUSH",
             arity: Arity::Exactly(3),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Unless { no_op: nothing_to_move, write: rpoplpush },
             docs: Docs {
@@ -220,7 +228,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "RPUSH",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(rpush),
             docs: Docs {
@@ -233,7 +241,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "RPUSHX",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(rpushx),
             docs: Docs {

@@ -4,8 +4,8 @@
 use super::args::Args;
 use super::list::{ManyPop, end, move_one, pop_one};
 use super::{
-    Arity, Awaits, BlockHandler, Blocking, CommandSpec, Docs, Family, Flags, Group, Handler, Keys,
-    NothingCame,
+    Arity, Awaits, BlockHandler, Blocking, CommandSpec, Docs, Family, Flags, Group, Handler,
+    KeyFlags, Keys, NothingCame,
 };
 use crate::access::{Txn, TypeName};
 use crate::collections::End;
@@ -32,7 +32,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BLMOVE",
             arity: Arity::Exactly(6),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
+            },
             flags: Flags::DENY_OOM.and(Flags::BLOCKING),
             handler: moves(blmove),
             docs: Docs {
@@ -45,7 +49,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BLMPOP",
             arity: Arity::AtLeast(5),
-            keys: Keys::Counted { at: 2 },
+            keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: Flags::BLOCKING,
             handler: pops(blmpop),
             docs: Docs {
@@ -58,7 +62,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BLPOP",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: -2, step: 1 },
+            keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: Flags::BLOCKING,
             handler: pops(blpop),
             docs: Docs {
@@ -71,7 +75,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BRPOP",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: -2, step: 1 },
+            keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: Flags::BLOCKING,
             handler: pops(brpop),
             docs: Docs {
@@ -84,7 +88,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BRPOPLPUSH",
             arity: Arity::Exactly(4),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
+            },
             flags: Flags::DENY_OOM.and(Flags::BLOCKING),
             handler: moves(brpoplpush),
             docs: Docs {

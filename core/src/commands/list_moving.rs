@@ -7,7 +7,8 @@ use super::args::Args;
 use super::list::{bulks, end, pop_some, popped, pushed};
 use super::list_blocking::{deadline, done_or};
 use super::{
-    Arity, Awaits, Blocking, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, NothingCame,
+    Arity, Awaits, Blocking, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys,
+    NothingCame,
 };
 use crate::access::{Txn, TypeName};
 use crate::collections::{End, List};
@@ -22,7 +23,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "BLMOVEM",
             arity: Arity::AtLeast(6),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
+            },
             flags: Flags::DENY_OOM.and(Flags::BLOCKING),
             handler: Handler::Block {
                 run: blmovem,
@@ -42,7 +47,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LMOVEM",
             arity: Arity::AtLeast(5),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(lmovem),
             docs: Docs {

@@ -261,20 +261,10 @@ fn positions(keys: Keys, argv: &[&[u8]]) -> Result<Vec<usize>> {
     let invalid = ReplyError::fixed("ERR Invalid arguments specified for command");
     match keys {
         Keys::None => Ok(Vec::new()),
-        Keys::Range { first, last, step } => {
-            let last = if last < 0 { argv.len() as isize + last } else { last };
-            let last =
-                usize::try_from(last).ok().filter(|last| *last < argv.len()).ok_or(invalid)?;
-            Ok((first..=last).step_by(step).collect())
-        }
-        Keys::Counted { at } | Keys::CountedPairs { at } => {
-            let step = if matches!(keys, Keys::CountedPairs { .. }) { 2 } else { 1 };
-            let count = argv.get(at).and_then(|word| parse_int(word));
-            let count = count.and_then(|count| usize::try_from(count).ok());
-            let room = argv.len().saturating_sub(at + 1) / step;
-            let count = count.filter(|count| *count <= room).ok_or(invalid)?;
-            Ok((0..count).map(|nth| at + 1 + nth * step).collect())
-        }
+        Keys::Range { first, last, step, .. } => range(argv, first, last, step).ok_or(invalid),
+        Keys::FirstAndRest { first, last, .. } => range(argv, first, last, 1).ok_or(invalid),
+        Keys::Counted { at, .. } => counted(argv, at, 1).ok_or(invalid),
+        Keys::CountedPairs { at } => counted(argv, at, 2).ok_or(invalid),
         Keys::Fenced => {
             let inner = argv.get(3..).unwrap_or_default();
             // None is fenced twice, however deep a client would have it.
@@ -287,12 +277,27 @@ fn positions(keys: Keys, argv: &[&[u8]]) -> Result<Vec<usize>> {
             Ok((first..first + (argv.len() - first) / 2).collect())
         }
         Keys::Sort => Ok(core::iter::once(1).chain(sort_target(argv)).collect()),
-        Keys::Radius => Ok(core::iter::once(1).chain(radius_target(argv)).collect()),
+        Keys::SortReadOnly => range(argv, 1, 1, 1).ok_or(invalid),
+        Keys::Radius { .. } => Ok(core::iter::once(1).chain(radius_target(argv)).collect()),
         Keys::FirstAndCounted { at } => {
-            let counted = positions(Keys::Counted { at }, argv)?;
+            let counted = counted(argv, at, 1).ok_or(invalid)?;
             Ok(core::iter::once(1).chain(counted).collect())
         }
     }
+}
+
+/// Every `step`-th position from `first` to `last`, which counts from the end if it is negative.
+fn range(argv: &[&[u8]], first: usize, last: isize, step: usize) -> Option<Vec<usize>> {
+    let last = if last < 0 { argv.len() as isize + last } else { last };
+    let last = usize::try_from(last).ok().filter(|last| *last < argv.len())?;
+    Some((first..=last).step_by(step).collect())
+}
+
+/// Every `step`-th position after the count at index `at`, as many as it says.
+fn counted(argv: &[&[u8]], at: usize, step: usize) -> Option<Vec<usize>> {
+    let count = usize::try_from(parse_int(argv.get(at)?)?).ok()?;
+    let available = argv.len().saturating_sub(at + 1) / step;
+    (count <= available).then(|| (0..count).map(|nth| at + 1 + nth * step).collect())
 }
 
 /// The index behind the word STREAMS of XREAD and XREADGROUP, in front of which options stand.
@@ -361,8 +366,13 @@ impl<H> CommandSpec<H> {
             | Keys::Counted { .. }
             | Keys::CountedPairs { .. }
             | Keys::Streams { .. } => (0, 0, 0),
-            Keys::FirstAndCounted { .. } | Keys::Fenced | Keys::Sort | Keys::Radius => (1, 1, 1),
-            Keys::Range { first, last, step } => (first as i64, last as i64, step as i64),
+            Keys::FirstAndCounted { .. }
+            | Keys::Fenced
+            | Keys::Sort
+            | Keys::SortReadOnly
+            | Keys::Radius { .. } => (1, 1, 1),
+            Keys::FirstAndRest { first, last, .. } => (first as i64, last as i64, 1),
+            Keys::Range { first, last, step, .. } => (first as i64, last as i64, step as i64),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! nothing to be sampled.
 
 use super::args::Args;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::View;
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
@@ -14,7 +14,7 @@ pub(super) const FAMILY: Family = Family {
     commands: &[CommandSpec {
         name: "MEMORY|USAGE",
         arity: Arity::AtLeast(3),
-        keys: Keys::at(2),
+        keys: Keys::at(2, KeyFlags::RO),
         flags: Flags::NONE,
         handler: Handler::Read(usage),
         docs: Docs {

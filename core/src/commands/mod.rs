@@ -24,6 +24,7 @@ mod hash;
 mod hash_expiry;
 mod hyperloglog;
 mod increx;
+mod key_flags;
 mod keyspace;
 mod list;
 mod list_blocking;
@@ -49,6 +50,7 @@ mod zset;
 pub use categories::{Categories, use_of_data};
 pub(crate) use functions::function_stats;
 pub use hash_expiry::FIELD_DEADLINE_MAX;
+pub use key_flags::{KeyFlags, keys_with_flags};
 pub(crate) use keyspace::{OF_GATEWAYS, SELECT, selected};
 pub(crate) use lookup::{UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, is_container};
 pub use lookup::{
@@ -107,7 +109,7 @@ pub enum Arity {
     AtLeast(usize),
 }
 
-/// Where the keys stand in argv (index 0 is the command's name).
+/// Where the keys stand in argv (index 0 is the command's name), and what the command does with them ([`Keys::flags`]).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Keys {
     /// No keys.
@@ -120,11 +122,24 @@ pub enum Keys {
         last: isize,
         /// Distance between keys.
         step: usize,
+        /// What the command does with each key.
+        flags: KeyFlags,
+    },
+    /// Consecutive keys, of which the first has another role than the rest (LMOVE, SINTERSTORE).
+    FirstAndRest {
+        /// Index of the first key.
+        first: usize,
+        /// Index of the last key; negative counts from the end of argv.
+        last: isize,
+        /// What the command does with the first key, and with each of the others.
+        flags: [KeyFlags; 2],
     },
     /// A count stands at this index and the keys follow it (EVAL).
     Counted {
         /// Index of the count.
         at: usize,
+        /// What the command does with each key.
+        flags: KeyFlags,
     },
     /// The same, and behind each key stands its value (MSETEX).
     CountedPairs {
@@ -140,8 +155,13 @@ pub enum Keys {
     Fenced,
     /// The first argument, and the one behind the last STORE (SORT).
     Sort,
+    /// The first argument; patterns name further keys (SORT_RO).
+    SortReadOnly,
     /// The first argument, and the one behind the last STORE or STOREDIST (GEORADIUS).
-    Radius,
+    Radius {
+        /// Index of the first option.
+        from: usize,
+    },
     /// The first argument, and those behind the count that stands at this index (ZUNIONSTORE).
     FirstAndCounted {
         /// Index of the count.
@@ -151,14 +171,14 @@ pub enum Keys {
 
 impl Keys {
     /// One key at this index.
-    pub const fn at(index: usize) -> Self {
-        Self::Range { first: index, last: index as isize, step: 1 }
+    pub const fn at(index: usize, flags: KeyFlags) -> Self {
+        Self::Range { first: index, last: index as isize, step: 1, flags }
     }
 }
 
 /// Facts about a command that are not derived from its handler. READ or WRITE never stands here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Flags(u16);
+pub struct Flags(u32);
 
 impl Flags {
     /// No flag.
@@ -183,6 +203,50 @@ impl Flags {
     pub const BLOCKING: Self = Self(1 << 8);
     /// About channels and messages.
     pub const PUB_SUB: Self = Self(1 << 9);
+
+    /// Tip: the reply may differ between calls on the same data.
+    pub const NONDETERMINISTIC: Self = Self(1 << 20);
+    /// Tip: the order of the reply's elements is not defined.
+    pub const NONDETERMINISTIC_ORDER: Self = Self(1 << 21);
+    /// Tip: a cluster client sends the command to every node.
+    pub const REQUEST_ALL_NODES: Self = Self(1 << 22);
+    /// Tip: a cluster client sends the command to every master.
+    pub const REQUEST_ALL_SHARDS: Self = Self(1 << 23);
+    /// Tip: a cluster client splits the command by its keys' slots.
+    pub const REQUEST_MULTI_SHARD: Self = Self(1 << 24);
+    /// Tip: a cluster client needs its own rule to route the command.
+    pub const REQUEST_SPECIAL: Self = Self(1 << 25);
+    /// Tip: one successful reply is enough.
+    pub const RESPONSE_ONE_SUCCEEDED: Self = Self(1 << 26);
+    /// Tip: all replies must be successful.
+    pub const RESPONSE_ALL_SUCCEEDED: Self = Self(1 << 27);
+    /// Tip: the result is the logical AND of the replies.
+    pub const RESPONSE_AGG_LOGICAL_AND: Self = Self(1 << 28);
+    /// Tip: the result is the smallest reply.
+    pub const RESPONSE_AGG_MIN: Self = Self(1 << 29);
+    /// Tip: the result is the sum of the replies.
+    pub const RESPONSE_AGG_SUM: Self = Self(1 << 30);
+    /// Tip: a cluster client needs its own rule to combine the replies.
+    pub const RESPONSE_SPECIAL: Self = Self(1 << 31);
+
+    /// The [command tips](https://redis.io/docs/latest/develop/reference/command-tips/) among these flags, as `COMMAND` names them.
+    pub fn tips(self) -> impl Iterator<Item = &'static str> {
+        let names = [
+            (Self::NONDETERMINISTIC, "nondeterministic_output"),
+            (Self::NONDETERMINISTIC_ORDER, "nondeterministic_output_order"),
+            (Self::REQUEST_ALL_NODES, "request_policy:all_nodes"),
+            (Self::REQUEST_ALL_SHARDS, "request_policy:all_shards"),
+            (Self::REQUEST_MULTI_SHARD, "request_policy:multi_shard"),
+            (Self::REQUEST_SPECIAL, "request_policy:special"),
+            (Self::RESPONSE_ONE_SUCCEEDED, "response_policy:one_succeeded"),
+            (Self::RESPONSE_ALL_SUCCEEDED, "response_policy:all_succeeded"),
+            (Self::RESPONSE_AGG_LOGICAL_AND, "response_policy:agg_logical_and"),
+            (Self::RESPONSE_AGG_MIN, "response_policy:agg_min"),
+            (Self::RESPONSE_AGG_SUM, "response_policy:agg_sum"),
+            (Self::RESPONSE_SPECIAL, "response_policy:special"),
+        ];
+        names.into_iter().filter(move |(tip, _)| self.has(*tip)).map(|(_, name)| name)
+    }
 
     /// Both sets of flags.
     #[must_use]
@@ -224,6 +288,15 @@ pub struct CommandSpec<H = Handler> {
     pub handler: H,
     /// Its documentation.
     pub docs: Docs,
+}
+
+impl<H> CommandSpec<H> {
+    /// Adds flags to an entry that a helper function has built.
+    #[must_use]
+    pub const fn with(mut self, flags: Flags) -> Self {
+        self.flags = self.flags.and(flags);
+        self
+    }
 }
 
 /// A read cannot write: it is handed nothing to write with.

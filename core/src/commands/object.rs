@@ -6,7 +6,7 @@
 //! nothing was ever idle.
 
 use super::args::Args;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::View;
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
@@ -35,8 +35,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "OBJECT|ENCODING",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(encoding),
             docs: Docs {
                 summary: "Returns the internal encoding of a Redis object.",
@@ -48,8 +48,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "OBJECT|FREQ",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(freq),
             docs: Docs {
                 summary: "Returns the logarithmic access frequency counter of a Redis object.",
@@ -74,8 +74,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "OBJECT|IDLETIME",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(idletime),
             docs: Docs {
                 summary: "Returns the time since the last access to a Redis object.",
@@ -87,8 +87,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "OBJECT|REFCOUNT",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(refcount),
             docs: Docs {
                 summary: "Returns the reference count of a value of a key.",

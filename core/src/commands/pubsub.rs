@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use super::lookup::wrong_subcommand;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
 use crate::glob;
@@ -16,7 +16,7 @@ use crate::reply::Reply;
 type Run = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
 
 /// Where the names of shard channels stand: cluster clients send the command to whom the slot belongs.
-const SHARDS: Keys = Keys::Range { first: 1, last: -1, step: 1 };
+const SHARDS: Keys = Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::NOT_KEY };
 
 const fn subscription(
     name: &'static str,
@@ -152,7 +152,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SPUBLISH",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::NOT_KEY),
             flags: Flags::PUB_SUB.and(Flags::FAST),
             handler: Handler::Write(spublish),
             docs: Docs {

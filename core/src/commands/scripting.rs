@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::args::Args;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Txn, View};
 use crate::error::{ReplyError, Result};
 use crate::mark::{self, Mark};
@@ -17,7 +17,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "EVAL",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 2 },
+            keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_UPDATE },
             flags: Flags::NO_SCRIPT,
             handler: Handler::Script {
                 is_read_only: |_, body| Script::declares_no_writes(body),
@@ -33,7 +33,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "EVALSHA",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 2 },
+            keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_UPDATE },
             flags: Flags::NO_SCRIPT,
             handler: Handler::Script {
                 is_read_only: |view, sha| view.is_no_writes_script(sha),
@@ -49,7 +49,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "EVALSHA_RO",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 2 },
+            keys: Keys::Counted { at: 2, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NO_SCRIPT,
             handler: Handler::Script { is_read_only: |_, _| true, write: evalsha_ro },
             docs: Docs {
@@ -62,7 +62,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "EVAL_RO",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 2 },
+            keys: Keys::Counted { at: 2, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NO_SCRIPT,
             handler: Handler::Script { is_read_only: |_, _| true, write: eval_ro },
             docs: Docs {
@@ -89,7 +89,9 @@ pub(super) const FAMILY: Family = Family {
             name: "SCRIPT|EXISTS",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: Flags::NO_SCRIPT
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_AGG_LOGICAL_AND),
             handler: Handler::Read(exists),
             docs: Docs {
                 summary: "Determines whether server-side Lua scripts exist in the script cache.",
@@ -102,7 +104,9 @@ pub(super) const FAMILY: Family = Family {
             name: "SCRIPT|FLUSH",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: Flags::NO_SCRIPT
+                .and(Flags::REQUEST_ALL_NODES)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(flush),
             docs: Docs {
                 summary: "Removes all server-side Lua scripts from the script cache.",
@@ -128,7 +132,9 @@ pub(super) const FAMILY: Family = Family {
             name: "SCRIPT|KILL",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: Flags::NO_SCRIPT
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_ONE_SUCCEEDED),
             handler: Handler::Read(kill),
             docs: Docs {
                 summary: "Terminates a server-side Lua script during execution.",
@@ -141,7 +147,9 @@ pub(super) const FAMILY: Family = Family {
             name: "SCRIPT|LOAD",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: Flags::NO_SCRIPT
+                .and(Flags::REQUEST_ALL_NODES)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(load),
             docs: Docs {
                 summary: "Loads a server-side Lua script to the script cache.",

@@ -7,7 +7,7 @@ use super::args::Args;
 use super::no_op::nothing_to_pop;
 use super::repetition::{COLLECTION_WORK_PER_BYTE, check_difference, check_repeated_keys};
 use super::scan::{self, ScanOptions, Scanned};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, random};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys, random};
 use crate::access::{Txn, View};
 use crate::budget::{Budget, REPLY_BYTES};
 use crate::collections::{Set, SetRef};
@@ -26,7 +26,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SADD",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Unless { no_op: sadd_no_op, write: sadd },
             docs: Docs {
@@ -39,7 +39,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SCARD",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(scard),
             docs: Docs {
@@ -52,8 +52,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SDIFF",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
-            flags: Flags::NONE,
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO_ACCESS },
+            flags: Flags::NONDETERMINISTIC_ORDER,
             handler: Handler::Read(sdiff),
             docs: Docs {
                 summary: "Returns the difference of multiple sets.",
@@ -65,7 +65,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SDIFFCARD",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 1 },
+            keys: Keys::Counted { at: 1, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NONE,
             handler: Handler::Read(sdiffcard),
             docs: Docs {
@@ -78,7 +78,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SDIFFSTORE",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: -1,
+                flags: [KeyFlags::OW_UPDATE, KeyFlags::RO_ACCESS],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(sdiffstore),
             docs: Docs {
@@ -91,8 +95,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SINTER",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
-            flags: Flags::NONE,
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO_ACCESS },
+            flags: Flags::NONDETERMINISTIC_ORDER,
             handler: Handler::Read(sinter),
             docs: Docs {
                 summary: "Returns the intersect of multiple sets.",
@@ -104,7 +108,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SINTERCARD",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 1 },
+            keys: Keys::Counted { at: 1, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NONE,
             handler: Handler::Read(sintercard),
             docs: Docs {
@@ -117,7 +121,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SINTERSTORE",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: -1,
+                flags: [KeyFlags::OW_UPDATE, KeyFlags::RO_ACCESS],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(sinterstore),
             docs: Docs {
@@ -130,7 +138,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SISMEMBER",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(sismember),
             docs: Docs {
@@ -143,8 +151,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SMEMBERS",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC_ORDER,
             handler: Handler::Read(smembers),
             docs: Docs {
                 summary: "Returns all members of a set.",
@@ -156,7 +164,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SMISMEMBER",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(smismember),
             docs: Docs {
@@ -169,7 +177,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SMOVE",
             arity: Arity::Exactly(4),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
+            },
             flags: Flags::FAST,
             handler: Handler::Write(smove),
             docs: Docs {
@@ -182,8 +194,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SPOP",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
-            flags: Flags::FAST,
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
+            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
             handler: Handler::Unless { no_op: nothing_to_pop, write: spop },
             docs: Docs {
                 summary: "Returns one or more random members from a set after removing them. \
@@ -196,8 +208,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SRANDMEMBER",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(srandmember),
             docs: Docs {
                 summary: "Returns one or multiple random members from a set.",
@@ -209,7 +221,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SREM",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::FAST,
             handler: Handler::Write(srem),
             docs: Docs {
@@ -222,8 +234,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SSCAN",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(sscan),
             docs: Docs {
                 summary: "Iterates over members of a set.",
@@ -235,8 +247,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SUNION",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
-            flags: Flags::NONE,
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO_ACCESS },
+            flags: Flags::NONDETERMINISTIC_ORDER,
             handler: Handler::Read(sunion),
             docs: Docs {
                 summary: "Returns the union of multiple sets.",
@@ -248,7 +260,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SUNIONCARD",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 1 },
+            keys: Keys::Counted { at: 1, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NONE,
             handler: Handler::Read(sunioncard),
             docs: Docs {
@@ -261,7 +273,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SUNIONSTORE",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: -1,
+                flags: [KeyFlags::OW_UPDATE, KeyFlags::RO_ACCESS],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(sunionstore),
             docs: Docs {

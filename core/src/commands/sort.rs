@@ -42,7 +42,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SORT_RO",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::SortReadOnly,
             flags: Flags::DANGEROUS,
             handler: Handler::Read(sort_ro),
             docs: Docs {

@@ -6,7 +6,7 @@ use core::ops::Range;
 use super::args::Args;
 use super::condition::Condition;
 use super::expiry::{ExpiryOption, Lifetime, deadline};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Expiry, Txn, View};
 use crate::error::{ReplyError, Result};
 use crate::events::Class;
@@ -22,7 +22,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "APPEND",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(append),
             docs: Docs {
@@ -35,7 +35,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "DECR",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(decr),
             docs: Docs {
@@ -48,7 +48,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "DECRBY",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(decrby),
             docs: Docs {
@@ -61,7 +61,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GET",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(get),
             docs: Docs {
@@ -74,7 +74,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GETDEL",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: Flags::FAST,
             handler: Handler::Write(getdel),
             docs: Docs {
@@ -87,7 +87,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GETEX",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Either { changes: |argv| argv.len() > 2, write: getex, read: get },
             docs: Docs {
@@ -100,7 +100,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GETRANGE",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(getrange),
             docs: Docs {
@@ -113,7 +113,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "GETSET",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(getset),
             docs: Docs {
@@ -126,7 +126,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "INCR",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(incr),
             docs: Docs {
@@ -139,7 +139,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "INCRBY",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(incrby),
             docs: Docs {
@@ -152,7 +152,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "INCRBYFLOAT",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Write(incrbyfloat),
             docs: Docs {
@@ -165,7 +165,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "LCS",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::Range { first: 1, last: 2, step: 1, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NONE,
             handler: Handler::Read(lcs),
             docs: Docs {
@@ -178,8 +178,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "MGET",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
-            flags: Flags::FAST,
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO_ACCESS },
+            flags: Flags::FAST.and(Flags::REQUEST_MULTI_SHARD),
             handler: Handler::Read(mget),
             docs: Docs {
                 summary: "Returns the string values of one or more keys.",
@@ -191,8 +191,10 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "MSET",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: -1, step: 2 },
-            flags: Flags::DENY_OOM,
+            keys: Keys::Range { first: 1, last: -1, step: 2, flags: KeyFlags::OW_UPDATE },
+            flags: Flags::DENY_OOM
+                .and(Flags::REQUEST_MULTI_SHARD)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(mset),
             docs: Docs {
                 summary: "Sets the string values of one or more keys.",
@@ -205,7 +207,9 @@ pub(super) const FAMILY: Family = Family {
             name: "MSETEX",
             arity: Arity::AtLeast(4),
             keys: Keys::CountedPairs { at: 1 },
-            flags: Flags::DENY_OOM,
+            flags: Flags::DENY_OOM
+                .and(Flags::REQUEST_MULTI_SHARD)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Handler::Write(msetex),
             docs: Docs {
                 summary: "Sets several strings at once, with one expiration time, if none or all of them exist.",
@@ -217,7 +221,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "MSETNX",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: -1, step: 2 },
+            keys: Keys::Range { first: 1, last: -1, step: 2, flags: KeyFlags::OW_INSERT },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(msetnx),
             docs: Docs {
@@ -230,7 +234,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "PSETEX",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::OW_UPDATE),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(psetex),
             docs: Docs {
@@ -243,7 +247,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SET",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE.variable()),
             flags: Flags::DENY_OOM,
             handler: Handler::Unless { no_op: set_no_op, write: set },
             docs: Docs {
@@ -256,7 +260,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SETEX",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::OW_UPDATE),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(setex),
             docs: Docs {
@@ -269,7 +273,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SETNX",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::OW_INSERT),
             flags: Flags::FAST.and(Flags::DENY_OOM),
             handler: Handler::Unless { no_op: setnx_no_op, write: setnx },
             docs: Docs {
@@ -282,7 +286,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SETRANGE",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(setrange),
             docs: Docs {
@@ -295,7 +299,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "STRLEN",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(strlen),
             docs: Docs {
@@ -308,7 +312,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "SUBSTR",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(getrange),
             docs: Docs {

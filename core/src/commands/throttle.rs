@@ -5,7 +5,7 @@ use alloc::vec;
 
 use super::args::Args;
 use super::string::set_value;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Expiry, Txn};
 use crate::error::{ReplyError, Result};
 use crate::number::{int_bytes, parse_int};
@@ -20,7 +20,7 @@ pub(super) const FAMILY: Family = Family {
     commands: &[CommandSpec {
         name: "CL.THROTTLE",
         arity: Arity::AtLeast(5),
-        keys: Keys::at(1),
+        keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
         flags: Flags::FAST.and(Flags::DENY_OOM),
         handler: Handler::Write(throttle),
         docs: Docs {

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use steadfast_core::commands;
 use steadfast_core::commands::{
-    Arity, Categories, CommandSpec, Docs, Family, Flags, Group, Keys, Renamed, use_of_data,
+    Arity, Categories, CommandSpec, Docs, Family, Flags, Group, KeyFlags, Keys, Renamed,
+    use_of_data,
 };
 use steadfast_core::error::ReplyError;
 use steadfast_core::glob;
@@ -12,7 +13,7 @@ use steadfast_core::reply::Reply;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::key_specs::{key_flags, key_specs};
+use super::key_specs::{flag_names, key_specs};
 use super::{Found, LocalOutcome, NodeFacts, find};
 use crate::session::Session;
 
@@ -21,9 +22,9 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
     commands: &[
         CommandSpec {
             name: "COMMAND",
-            arity: Arity::Exactly(1),
+            arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::NONDETERMINISTIC_ORDER),
             handler: Plain(command),
             docs: Docs {
                 summary: "Returns detailed information about all commands.",
@@ -49,7 +50,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "COMMAND|DOCS",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::NONDETERMINISTIC_ORDER),
             handler: Plain(command_docs),
             docs: Docs {
                 summary: "Returns documentary information about commands.",
@@ -73,7 +74,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
         },
         CommandSpec {
             name: "COMMAND|GETKEYSANDFLAGS",
-            arity: Arity::AtLeast(4),
+            arity: Arity::AtLeast(3),
             keys: Keys::None,
             flags: Flags::STALE,
             handler: Plain(command_getkeysandflags),
@@ -89,7 +90,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "COMMAND|INFO",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::NONDETERMINISTIC_ORDER),
             handler: Plain(command_info),
             docs: Docs {
                 summary: "Returns information about one, multiple or all commands.",
@@ -102,7 +103,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "COMMAND|LIST",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::NONDETERMINISTIC_ORDER),
             handler: Plain(command_list),
             docs: Docs {
                 summary: "Returns a list of command names.",
@@ -123,8 +124,7 @@ struct Facts {
     categories: Categories,
     keys: (i64, i64, i64),
     places: Keys,
-    /// Whether it may change its keys.
-    writes: bool,
+    tips: Vec<&'static str>,
     group: &'static str,
     docs: Docs,
 }
@@ -153,18 +153,12 @@ fn facts<H>(group: Group, spec: &CommandSpec<H>, write: Option<bool>) -> Facts {
     };
     let given = known.into_iter().filter(|(flag, _)| spec.flags.has(*flag)).map(|(_, name)| name);
     flags.extend(given.filter(|name| write.is_some() || *name != "noscript"));
-    let has_movable_keys = matches!(
-        spec.keys,
-        Keys::Counted { .. }
-            | Keys::CountedPairs { .. }
-            | Keys::Fenced
-            | Keys::FirstAndCounted { .. }
-            | Keys::Streams { .. }
-            | Keys::Sort
-            | Keys::Radius
-    );
-    if has_movable_keys || spec.name == "SORT_RO" {
-        flags.push("movablekeys"); // patterns name keys, too
+    if group == Group::Scripting && spec.keys != Keys::None {
+        flags.extend((!spec.keys.flags(0).writes()).then_some("readonly"));
+        flags.push("no_mandatory_keys");
+    }
+    if !matches!(spec.keys, Keys::None | Keys::Range { .. } | Keys::FirstAndRest { .. }) {
+        flags.push("movablekeys");
     }
     Facts {
         name: spec.name.to_ascii_lowercase(),
@@ -172,7 +166,7 @@ fn facts<H>(group: Group, spec: &CommandSpec<H>, write: Option<bool>) -> Facts {
         flags,
         keys: spec.key_numbers(),
         places: spec.keys,
-        writes: write == Some(true),
+        tips: spec.flags.tips().collect(),
         categories: Categories::of(spec.name, group, spec.flags, write),
         group: match group {
             Group::Bitmap => "bitmap",
@@ -238,7 +232,7 @@ fn described<'a>(all: &'a [Facts], name: &str) -> Option<Cow<'a, Facts>> {
         categories: Categories::CONTAINER,
         keys: (0, 0, 0),
         places: Keys::None,
-        writes: false,
+        tips: Vec::new(),
         group: first.group,
         docs,
     }))
@@ -279,8 +273,8 @@ fn entry(all: &[Facts], facts: &Facts) -> Reply<'static> {
                 .map(|name| Reply::Status(["@", name].concat().into_bytes().into()))
                 .collect(),
         ),
-        Reply::Set(Vec::new()), // tips
-        Reply::Set(key_specs(facts.places, facts.writes)),
+        Reply::Set(facts.tips.iter().map(|tip| Reply::status(tip)).collect()),
+        Reply::Set(key_specs(facts.places)),
         Reply::Array(subcommands(all, &facts.name).map(|facts| entry(all, facts)).collect()),
     ])
 }
@@ -373,7 +367,7 @@ fn docs_of<'a>(all: &[Facts], described: impl Iterator<Item = Cow<'a, Facts>>) -
 fn command_getkeys(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let words = real_call(node, argv);
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let key = |at: usize| words.get(at).map(|word| Reply::bulk_owned(*word));
+    let key = |(at, _): (usize, KeyFlags)| words.get(at).map(|word| Reply::bulk_owned(*word));
     let keys = keys_in(&words);
     keys.map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect())).into()
 }
@@ -385,15 +379,10 @@ fn command_getkeysandflags(
 ) -> LocalOutcome {
     let words = real_call(node, argv);
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let writes = matches!(find(&words), Ok(Found::Core(spec)) if spec.is_write());
-    let places = find(&words).map_or(Keys::None, |found| found.keys(&words).0);
-    let key = |(nth, at): (usize, usize)| {
-        let flags = key_flags(places, writes, nth).iter().map(|flag| Reply::status(flag));
-        let key = words.get(at).map(|word| Reply::bulk_owned(*word))?;
-        Some(Reply::Array(vec![key, Reply::Set(flags.collect())]))
+    let key = |(at, flags): (usize, KeyFlags)| {
+        Some(Reply::Array(vec![Reply::bulk_owned(*words.get(at)?), flag_names(flags)]))
     };
-    let keys = keys_in(&words);
-    keys.map(|keys| Reply::Array(keys.into_iter().enumerate().filter_map(key).collect())).into()
+    keys_in(&words).map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect())).into()
 }
 
 /// The call that COMMAND GETKEYS is asked about, by the command's own name.
@@ -407,10 +396,12 @@ fn real_call(node: &dyn NodeFacts, argv: &[&[u8]]) -> Vec<Vec<u8>> {
     words
 }
 
-/// At which of its words a command has its keys.
-fn keys_in(words: &[&[u8]]) -> Result<Vec<usize>, ReplyError> {
+/// The position and the flags of each key of a call.
+fn keys_in(words: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>, ReplyError> {
     match find(words).map(|found| found.keys(words)) {
-        Ok((Keys::None, _)) => Err(ReplyError::fixed("ERR The command has no key arguments")),
+        Ok((keys, _)) if !keys.flags(0).is_key() => {
+            Err(ReplyError::fixed("ERR The command has no key arguments"))
+        }
         // A count that does not fit is no error here: the command needs no keys.
         Ok((Keys::Counted { .. } | Keys::CountedPairs { .. }, positions)) => {
             Ok(positions.unwrap_or_default())

@@ -63,7 +63,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 "username [username ...]",
                 "O(1) amortized time considering the typical user.",
             ),
-        ),
+        )
+        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_ALL_SUCCEEDED)),
         command(
             "ACL|DRYRUN",
             Arity::AtLeast(4),
@@ -141,7 +142,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 "",
                 "O(N). Where N is the number of configured users.",
             ),
-        ),
+        )
+        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_ALL_SUCCEEDED)),
         command(
             "ACL|SETUSER",
             Arity::AtLeast(3),
@@ -152,7 +154,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 "username [rule [rule ...]]",
                 "O(N). Where N is the number of rules provided.",
             ),
-        ),
+        )
+        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_ALL_SUCCEEDED)),
         command(
             "ACL|USERS",
             Arity::Exactly(2),

@@ -60,7 +60,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CONFIG|RESETSTAT",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: Flags::ADMIN
+                .and(Flags::STALE)
+                .and(Flags::REQUEST_ALL_NODES)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(config_resetstat),
             docs: Docs {
                 summary: "Resets the server's statistics.",
@@ -73,7 +76,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CONFIG|REWRITE",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: Flags::ADMIN
+                .and(Flags::STALE)
+                .and(Flags::REQUEST_ALL_NODES)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(config_rewrite),
             docs: Docs {
                 summary: "Persists the effective configuration to file.",
@@ -86,7 +92,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CONFIG|SET",
             arity: Arity::AtLeast(4),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: Flags::ADMIN
+                .and(Flags::STALE)
+                .and(Flags::REQUEST_ALL_NODES)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(config_set),
             docs: Docs {
                 summary: "Sets configuration parameters in-flight.",
@@ -99,7 +108,11 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "INFO",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::DANGEROUS.and(Flags::STALE),
+            flags: Flags::DANGEROUS
+                .and(Flags::STALE)
+                .and(Flags::NONDETERMINISTIC)
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_SPECIAL),
             handler: Plain(info),
             docs: Docs {
                 summary: "Returns information and statistics about the server.",
@@ -112,7 +125,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "LASTSAVE",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::FAST).and(Flags::STALE),
+            flags: Flags::ADMIN.and(Flags::FAST).and(Flags::STALE).and(Flags::NONDETERMINISTIC),
             handler: Plain(lastsave),
             docs: Docs {
                 summary: "Returns the Unix timestamp of this node's last snapshot.",

@@ -50,9 +50,11 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             ("slot count", "3.0.0"),
             "Returns the key names in a hash slot.",
             get_keys_in_slot,
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC),
         help("CLUSTER|HELP", "5.0.0"),
-        command("CLUSTER|INFO", 2, ("", "3.0.0"), "Returns the state of the cluster.", info),
+        command("CLUSTER|INFO", 2, ("", "3.0.0"), "Returns the state of the cluster.", info)
+            .with(Flags::NONDETERMINISTIC),
         command(
             "CLUSTER|KEYSLOT",
             3,
@@ -61,21 +63,24 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             keyslot,
         ),
         command("CLUSTER|MYID", 2, ("", "3.0.0"), "Returns the name of the node.", myid),
-        command("CLUSTER|NODES", 2, ("", "3.0.0"), "Returns the nodes of the cluster.", nodes),
+        command("CLUSTER|NODES", 2, ("", "3.0.0"), "Returns the nodes of the cluster.", nodes)
+            .with(Flags::NONDETERMINISTIC),
         command(
             "CLUSTER|SHARDS",
             2,
             ("", "7.0.0"),
             "Returns the mapping of all slots to the one shard.",
             shards,
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC),
         command(
             "CLUSTER|SLOTS",
             2,
             ("", "3.0.0"),
             "Returns the mapping of all slots to the nodes.",
             slots,
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC),
         fast(command(
             "READONLY",
             1,

@@ -84,7 +84,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CLIENT|INFO",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::NONDETERMINISTIC),
             handler: Plain(client_info),
             docs: Docs {
                 summary: "Returns information about the connection.",
@@ -97,7 +97,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CLIENT|LIST",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: Flags::ADMIN.and(Flags::STALE).and(Flags::NONDETERMINISTIC),
             handler: Plain(client_list),
             docs: Docs {
                 summary: "Lists open connections.",
@@ -136,7 +136,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CLIENT|SETINFO",
             arity: Arity::Exactly(4),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(client_setinfo),
             docs: Docs {
                 summary: "Sets information specific to the client or connection.",
@@ -149,7 +149,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CLIENT|SETNAME",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(client_setname),
             docs: Docs {
                 summary: "Sets the connection name.",

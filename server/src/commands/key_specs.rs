@@ -1,12 +1,7 @@
 //! Where a command's keys stand, in the form of Redis 7's key specifications: clients of a cluster find them by it.
 
-use steadfast_core::commands::Keys;
+use steadfast_core::commands::{KeyFlags, Keys};
 use steadfast_core::reply::Reply;
-
-/// What becomes of keys. Of a command that writes the worst is assumed, as Redis does of scripts.
-const READ: &[&str] = &["RO", "access"];
-const CHANGED: &[&str] = &["RW", "access", "update"];
-const STORED: &[&str] = &["OW", "update"];
 
 /// A map whose names are fixed.
 fn map<const N: usize>(fields: [(&'static str, Reply<'static>); N]) -> Reply<'static> {
@@ -19,9 +14,13 @@ fn step(kind: &'static str, spec: Reply<'static>) -> Reply<'static> {
     map([("type", Reply::bulk(kind.as_bytes())), ("spec", spec)])
 }
 
-fn spec(flags: &[&'static str], begin: Reply<'static>, find: Reply<'static>) -> Reply<'static> {
-    let flags = Reply::Set(flags.iter().map(|flag| Reply::status(flag)).collect());
-    map([("flags", flags), ("begin_search", begin), ("find_keys", find)])
+/// The flags of a key as a reply.
+pub(super) fn flag_names(flags: KeyFlags) -> Reply<'static> {
+    Reply::Set(flags.names().map(Reply::status).collect())
+}
+
+fn spec(flags: KeyFlags, begin: Reply<'static>, find: Reply<'static>) -> Reply<'static> {
+    map([("flags", flag_names(flags)), ("begin_search", begin), ("find_keys", find)])
 }
 
 fn int(number: usize) -> Reply<'static> {
@@ -56,44 +55,35 @@ fn counted(keystep: usize) -> Reply<'static> {
 }
 
 /// Keys that can't be found by counting words.
-fn unknown(flags: &[&'static str]) -> Reply<'static> {
+fn unknown(flags: KeyFlags) -> Reply<'static> {
     spec(flags, step("unknown", map([])), step("unknown", map([])))
 }
 
 /// The specifications of a command's keys.
-pub(super) fn key_specs(keys: Keys, writes: bool) -> Vec<Reply<'static>> {
-    let flags = if writes { CHANGED } else { READ };
+pub(super) fn key_specs(keys: Keys) -> Vec<Reply<'static>> {
+    let (flags, other_flags) = (keys.flags(0), keys.flags(1));
+    let only = |index| spec(flags, at(index), range(0, 1));
+    let until = |first: usize, last: isize| last as i64 - if last < 0 { 0 } else { first as i64 };
     match keys {
         Keys::None => Vec::new(),
-        Keys::Range { first, last, step } => {
-            let last = if last < 0 { last as i64 } else { last as i64 - first as i64 };
-            vec![spec(flags, at(first), range(last, step))]
+        Keys::Range { first, last, step, .. } => {
+            vec![spec(flags, at(first), range(until(first, last), step))]
         }
-        Keys::Counted { at: count } => vec![spec(flags, at(count), counted(1))],
+        Keys::FirstAndRest { first, last, .. } => {
+            vec![only(first), spec(other_flags, at(first + 1), range(until(first + 1, last), 1))]
+        }
+        Keys::Counted { at: count, .. } => vec![spec(flags, at(count), counted(1))],
         Keys::CountedPairs { at: count } => vec![spec(flags, at(count), counted(2))],
-        Keys::Fenced => vec![spec(READ, at(1), range(0, 1)), unknown(CHANGED)],
-        Keys::Streams { from } => {
-            vec![spec(READ, keyword("STREAMS", from), half())]
-        }
+        Keys::Fenced | Keys::SortReadOnly => vec![only(1), unknown(other_flags)],
+        Keys::Streams { from } => vec![spec(flags, keyword("STREAMS", from), half())],
         // By BY and GET it reads keys whose names are made from elements; STORE may stand anywhere.
-        Keys::Sort => vec![spec(READ, at(1), range(0, 1)), unknown(READ), unknown(STORED)],
-        Keys::Radius => {
-            let behind = |word| spec(STORED, keyword(word, 6), range(0, 1));
-            vec![spec(READ, at(1), range(0, 1)), behind("STORE"), behind("STOREDIST")]
+        Keys::Sort => vec![only(1), unknown(flags), unknown(other_flags)],
+        Keys::Radius { from } => {
+            let after = |option| spec(other_flags, keyword(option, from), range(0, 1));
+            vec![only(1), after("STORE"), after("STOREDIST")]
         }
         Keys::FirstAndCounted { at: count } => {
-            vec![spec(STORED, at(1), range(0, 1)), spec(READ, at(count), counted(1))]
+            vec![only(1), spec(other_flags, at(count), counted(1))]
         }
-    }
-}
-
-/// What becomes of the key that a command names as its `nth`, counted from 0.
-pub(super) const fn key_flags(keys: Keys, writes: bool, nth: usize) -> &'static [&'static str] {
-    match (keys, nth) {
-        (Keys::Sort | Keys::Radius | Keys::Fenced, 0) => READ,
-        (Keys::Sort | Keys::Radius, _) | (Keys::FirstAndCounted { .. }, 0) => STORED,
-        (Keys::FirstAndCounted { .. } | Keys::Streams { .. }, _) => READ,
-        _ if writes => CHANGED,
-        _ => READ,
     }
 }

@@ -47,7 +47,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Flags::STALE,
             doctor,
             ("Outputs a memory problems report.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_SPECIAL)),
         help("MEMORY|HELP", "4.0.0"),
         command(
             "MEMORY|MALLOC-STATS",
@@ -55,21 +56,24 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Flags::STALE,
             malloc_stats,
             ("Returns the allocator statistics.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_SPECIAL)),
         command(
             "MEMORY|PURGE",
             Arity::Exactly(2),
             Flags::STALE,
             purge,
             ("Asks the allocator to release memory.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::REQUEST_ALL_SHARDS.and(Flags::RESPONSE_ALL_SUCCEEDED)),
         command(
             "MEMORY|STATS",
             Arity::Exactly(2),
             Flags::STALE,
             stats,
             ("Returns details about memory usage.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_SPECIAL)),
         help("MODULE|HELP", "5.0.0"),
         command(
             "MODULE|LIST",
@@ -77,7 +81,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Flags::ADMIN,
             modules,
             ("Returns all loaded modules: there are none.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC_ORDER),
     ],
 };
 

@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use steadfast_core::acl::Asked;
 use steadfast_core::commands::{
-    self, Arity, CommandSpec, Docs, Family, Flags, Group, Keys, check_arity, is_container_of,
-    keys_of, unknown_subcommand, wrong_arity,
+    self, Arity, CommandSpec, Docs, Family, Flags, Group, KeyFlags, Keys, check_arity,
+    is_container_of, keys_with_flags, unknown_subcommand, wrong_arity,
 };
 use steadfast_core::error::ReplyError;
 use steadfast_core::machine::StateMachine;
@@ -236,7 +236,7 @@ const TRANSACTIONS: Family<LocalHandler> = Family {
         CommandSpec {
             name: "WATCH",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO },
             flags: Flags::FAST,
             handler: LocalHandler::Watch,
             docs: Docs {
@@ -281,11 +281,11 @@ impl Found {
         }
     }
 
-    /// Where its keys stand, and at which words of `argv`.
-    fn keys(self, argv: &[&[u8]]) -> (Keys, Result<Vec<usize>, ReplyError>) {
+    /// How its keys are declared, and the position and flags of each key in `argv`.
+    fn keys(self, argv: &[&[u8]]) -> (Keys, Result<Vec<(usize, KeyFlags)>, ReplyError>) {
         match self {
-            Self::Core(spec) => (spec.keys, keys_of(spec, argv)),
-            Self::Local(spec) => (spec.keys, keys_of(spec, argv)),
+            Self::Core(spec) => (spec.keys, keys_with_flags(spec, argv)),
+            Self::Local(spec) => (spec.keys, keys_with_flags(spec, argv)),
         }
     }
 

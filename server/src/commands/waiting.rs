@@ -16,7 +16,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "WAIT",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::BLOCKING,
+            flags: Flags::BLOCKING.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_AGG_MIN),
             handler: Await(wait),
             docs: Docs {
                 summary: "Blocks until what the connection wrote is on the disks of other nodes.",
@@ -29,7 +29,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "WAITAOF",
             arity: Arity::Exactly(4),
             keys: Keys::None,
-            flags: Flags::BLOCKING,
+            flags: Flags::BLOCKING.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_AGG_MIN),
             handler: Await(wait_aof),
             docs: Docs {
                 summary: "Blocks until what the connection wrote is on the disks of this node and of others.",

@@ -32,13 +32,15 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::Exactly(2),
             latency_doctor,
             ("Returns a human-readable latency analysis report.", "", "2.8.13"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
         command(
             "LATENCY|GRAPH",
             Arity::Exactly(3),
             latency_graph,
             ("Returns a latency graph for an event.", "event", "2.8.13"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
         help("LATENCY|HELP", "2.8.13"),
         command(
             "LATENCY|HISTOGRAM",
@@ -49,25 +51,29 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 "[command [command ...]]",
                 "7.0.0",
             ),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
         command(
             "LATENCY|HISTORY",
             Arity::Exactly(3),
             latency_history,
             ("Returns timestamp-latency samples for an event.", "event", "2.8.13"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
         command(
             "LATENCY|LATEST",
             Arity::Exactly(2),
             latency_latest,
             ("Returns the latest latency samples for all events.", "", "2.8.13"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
         command(
             "LATENCY|RESET",
             Arity::AtLeast(2),
             latency_reset,
             ("Resets the latency data for one or more events.", "[event [event ...]]", "2.8.13"),
-        ),
+        )
+        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_AGG_SUM)),
         command(
             "MONITOR",
             Arity::Exactly(1),
@@ -79,20 +85,23 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::AtLeast(2),
             slowlog_get,
             ("Returns the slow log's entries.", "[count]", "2.2.12"),
-        ),
+        )
+        .with(Flags::REQUEST_ALL_NODES.and(Flags::NONDETERMINISTIC)),
         help("SLOWLOG|HELP", "6.2.0"),
         command(
             "SLOWLOG|LEN",
             Arity::Exactly(2),
             slowlog_len,
             ("Returns the number of entries in the slow log.", "", "2.2.12"),
-        ),
+        )
+        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_AGG_SUM).and(Flags::NONDETERMINISTIC)),
         command(
             "SLOWLOG|RESET",
             Arity::Exactly(2),
             slowlog_reset,
             ("Clears all entries from the slow log.", "", "2.2.12"),
-        ),
+        )
+        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_ALL_SUCCEEDED)),
     ],
 };
 

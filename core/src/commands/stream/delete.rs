@@ -8,7 +8,9 @@ use super::ids;
 use crate::access::{Txn, View};
 use crate::collections::{Group, Id, Stream};
 use crate::commands::args::Args;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::commands::{
+    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
+};
 use crate::error::{ReplyError, Result};
 use crate::events::Class;
 use crate::number::parse_int;
@@ -21,7 +23,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XACKDEL",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE_DELETE),
             flags: Flags::FAST,
             handler: Handler::Write(xackdel),
             docs: Docs {
@@ -34,7 +36,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XDELEX",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::FAST,
             handler: Handler::Write(xdelex),
             docs: Docs {

@@ -10,7 +10,9 @@ use crate::collections::{Consumer, Entry, Group, Id, Ledger, Pending, Stream};
 use crate::commands::args::Args;
 use crate::commands::lookup::wrong_subcommand;
 use crate::commands::repetition::refuse_repetition;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::commands::{
+    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
+};
 use crate::error::{ReplyError, Result};
 use crate::events::Class;
 use crate::number::{int_bytes, parse_int};
@@ -31,7 +33,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XACK",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(xack),
             docs: Docs {
@@ -44,8 +46,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XAUTOCLAIM",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
-            flags: Flags::FAST,
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
+            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
             handler: Handler::Write(xautoclaim),
             docs: Docs {
                 summary: "Changes, or acquires, ownership of messages in a consumer group, as if the messages were delivered to as consumer group member.",
@@ -57,8 +59,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XCLAIM",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
-            flags: Flags::FAST,
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
+            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
             handler: Handler::Write(xclaim),
             docs: Docs {
                 summary: "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a consumer group member.",
@@ -70,7 +72,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|CREATE",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_INSERT),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(xgroup_create),
             docs: Docs {
@@ -83,7 +85,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|CREATECONSUMER",
             arity: Arity::Exactly(5),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_INSERT),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(xgroup_createconsumer),
             docs: Docs {
@@ -96,7 +98,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|DELCONSUMER",
             arity: Arity::Exactly(5),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_DELETE),
             flags: Flags::NONE,
             handler: Handler::Write(xgroup_delconsumer),
             docs: Docs {
@@ -109,7 +111,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|DESTROY",
             arity: Arity::Exactly(4),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_DELETE),
             flags: Flags::NONE,
             handler: Handler::Write(xgroup_destroy),
             docs: Docs {
@@ -135,7 +137,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|SETID",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_UPDATE),
             flags: Flags::NONE,
             handler: Handler::Write(xgroup_setid),
             docs: Docs {
@@ -148,8 +150,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XPENDING",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(xpending),
             docs: Docs {
                 summary: "Returns the information and entries from a stream consumer group's pending entries list.",

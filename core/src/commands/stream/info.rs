@@ -9,7 +9,9 @@ use crate::access::View;
 use crate::collections::{Consumer, Group, Id, Pending, Stream};
 use crate::commands::args::Args;
 use crate::commands::lookup::wrong_subcommand;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::commands::{
+    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
+};
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::reply::Reply;
@@ -27,8 +29,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XINFO|CONSUMERS",
             arity: Arity::Exactly(4),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(consumers),
             docs: Docs {
                 summary: "Returns a list of the consumers in a consumer group.",
@@ -40,7 +42,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XINFO|GROUPS",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(groups),
             docs: Docs {
@@ -66,7 +68,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XINFO|STREAM",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(stream),
             docs: Docs {

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use super::lookup::wrong_arity;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Txn, View};
 use crate::budget::{Budget, REPLY_BYTES};
 use crate::collections::{Entry, Id, Stream};
@@ -27,8 +27,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "XADD",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(1),
-            flags: Flags::DENY_OOM.and(Flags::FAST),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
+            flags: Flags::DENY_OOM.and(Flags::FAST).and(Flags::NONDETERMINISTIC),
             handler: Handler::Write(xadd),
             docs: Docs {
                 summary: "Appends a new message to a stream. Creates the key if it doesn't exist.",
@@ -40,7 +40,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "XDEL",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::FAST,
             handler: Handler::Write(xdel),
             docs: Docs {
@@ -53,7 +53,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "XLEN",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(xlen),
             docs: Docs {
@@ -66,7 +66,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "XRANGE",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(xrange),
             docs: Docs {
@@ -79,7 +79,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "XREVRANGE",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(xrevrange),
             docs: Docs {
@@ -92,7 +92,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "XSETID",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::DENY_OOM.and(Flags::FAST),
             handler: Handler::Write(xsetid),
             docs: Docs {
@@ -105,8 +105,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "XTRIM",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Write(xtrim),
             docs: Docs {
                 summary: "Deletes messages from the beginning of a stream.",

@@ -5,7 +5,9 @@ use super::{ids, no_group};
 use crate::access::Txn;
 use crate::collections::{DELIVERIES_MAX, Stream};
 use crate::commands::args::Args;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::commands::{
+    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
+};
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::reply::Reply;
@@ -15,7 +17,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
     commands: &[CommandSpec {
         name: "XNACK",
         arity: Arity::AtLeast(7),
-        keys: Keys::at(1),
+        keys: Keys::at(1, KeyFlags::RW_UPDATE),
         flags: Flags::FAST,
         handler: Handler::Write(xnack),
         docs: Docs {

@@ -5,8 +5,8 @@ use crate::access::{Txn, TypeName};
 use crate::commands::args::Args;
 use crate::commands::list_blocking::deadline;
 use crate::commands::{
-    Arity, Awaits, BlockHandler, Blocking, CommandSpec, Docs, Family, Flags, Group, Handler, Keys,
-    NothingCame,
+    Arity, Awaits, BlockHandler, Blocking, CommandSpec, Docs, Family, Flags, Group, Handler,
+    KeyFlags, Keys, NothingCame,
 };
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
@@ -22,7 +22,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "BZMPOP",
             arity: Arity::AtLeast(5),
-            keys: Keys::Counted { at: 2 },
+            keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: Flags::BLOCKING,
             handler: block(bzmpop),
             docs: Docs {
@@ -36,7 +36,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "BZPOPMAX",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: -2, step: 1 },
+            keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: Flags::FAST.and(Flags::BLOCKING),
             handler: block(bzpopmax),
             docs: Docs {
@@ -49,7 +49,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "BZPOPMIN",
             arity: Arity::AtLeast(3),
-            keys: Keys::Range { first: 1, last: -2, step: 1 },
+            keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: Flags::FAST.and(Flags::BLOCKING),
             handler: block(bzpopmin),
             docs: Docs {

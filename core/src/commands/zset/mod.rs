@@ -2,7 +2,7 @@
 //! (BZPOPMIN and kin) pop with `pop`. Scripts: tests/scripts/sortedset.
 
 use super::no_op::no_member_to_pop;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 
 pub(super) mod blocking;
 mod bound;
@@ -19,7 +19,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZADD",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::DENY_OOM.and(Flags::FAST),
             handler: Handler::Write(member::zadd),
             docs: Docs {
@@ -32,7 +32,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZCARD",
             arity: Arity::Exactly(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO),
             flags: Flags::FAST,
             handler: Handler::Read(member::zcard),
             docs: Docs {
@@ -45,7 +45,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZCOUNT",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(range::zcount),
             docs: Docs {
@@ -58,7 +58,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZDIFF",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 1 },
+            keys: Keys::Counted { at: 1, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NONE,
             handler: Handler::Read(combine::zdiff),
             docs: Docs {
@@ -84,7 +84,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZINCRBY",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: Flags::DENY_OOM.and(Flags::FAST),
             handler: Handler::Write(member::zincrby),
             docs: Docs {
@@ -97,7 +97,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZINTER",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 1 },
+            keys: Keys::Counted { at: 1, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NONE,
             handler: Handler::Read(combine::zinter),
             docs: Docs {
@@ -110,7 +110,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZINTERCARD",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 1 },
+            keys: Keys::Counted { at: 1, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NONE,
             handler: Handler::Read(combine::zintercard),
             docs: Docs {
@@ -136,7 +136,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZLEXCOUNT",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(range::zlexcount),
             docs: Docs {
@@ -149,7 +149,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZMPOP",
             arity: Arity::AtLeast(4),
-            keys: Keys::Counted { at: 1 },
+            keys: Keys::Counted { at: 1, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: Flags::NONE,
             handler: Handler::Write(pop::zmpop),
             docs: Docs {
@@ -162,7 +162,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZMSCORE",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(member::zmscore),
             docs: Docs {
@@ -175,7 +175,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZPOPMAX",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: Flags::FAST,
             handler: Handler::Unless { no_op: no_member_to_pop, write: pop::zpopmax },
             docs: Docs {
@@ -188,7 +188,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZPOPMIN",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: Flags::FAST,
             handler: Handler::Unless { no_op: no_member_to_pop, write: pop::zpopmin },
             docs: Docs {
@@ -201,8 +201,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZRANDMEMBER",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(pick::zrandmember),
             docs: Docs {
                 summary: "Returns one or more random members from a sorted set.",
@@ -214,7 +214,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZRANGE",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(range::zrange),
             docs: Docs {
@@ -227,7 +227,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZRANGEBYLEX",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(range::zrangebylex),
             docs: Docs {
@@ -240,7 +240,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZRANGEBYSCORE",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(range::zrangebyscore),
             docs: Docs {
@@ -253,7 +253,11 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZRANGESTORE",
             arity: Arity::AtLeast(5),
-            keys: Keys::Range { first: 1, last: 2, step: 1 },
+            keys: Keys::FirstAndRest {
+                first: 1,
+                last: 2,
+                flags: [KeyFlags::OW_UPDATE, KeyFlags::RO_ACCESS],
+            },
             flags: Flags::DENY_OOM,
             handler: Handler::Write(range::zrangestore),
             docs: Docs {
@@ -266,7 +270,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZRANK",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(member::zrank),
             docs: Docs {
@@ -279,7 +283,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZREM",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::FAST,
             handler: Handler::Write(member::zrem),
             docs: Docs {
@@ -292,7 +296,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZREMRANGEBYLEX",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::NONE,
             handler: Handler::Write(range::zremrangebylex),
             docs: Docs {
@@ -305,7 +309,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZREMRANGEBYRANK",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::NONE,
             handler: Handler::Write(range::zremrangebyrank),
             docs: Docs {
@@ -318,7 +322,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZREMRANGEBYSCORE",
             arity: Arity::Exactly(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
             flags: Flags::NONE,
             handler: Handler::Write(range::zremrangebyscore),
             docs: Docs {
@@ -331,7 +335,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZREVRANGE",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(range::zrevrange),
             docs: Docs {
@@ -344,7 +348,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZREVRANGEBYLEX",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(range::zrevrangebylex),
             docs: Docs {
@@ -357,7 +361,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZREVRANGEBYSCORE",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(range::zrevrangebyscore),
             docs: Docs {
@@ -370,7 +374,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZREVRANK",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(member::zrevrank),
             docs: Docs {
@@ -383,8 +387,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZSCAN",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(pick::zscan),
             docs: Docs {
                 summary: "Iterates over members and scores of a sorted set.",
@@ -396,7 +400,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZSCORE",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
             flags: Flags::FAST,
             handler: Handler::Read(member::zscore),
             docs: Docs {
@@ -409,7 +413,7 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "ZUNION",
             arity: Arity::AtLeast(3),
-            keys: Keys::Counted { at: 1 },
+            keys: Keys::Counted { at: 1, flags: KeyFlags::RO_ACCESS },
             flags: Flags::NONE,
             handler: Handler::Read(combine::zunion),
             docs: Docs {
