@@ -1,20 +1,34 @@
 #!/usr/bin/env python3
-"""Runs Redis's own test suite in its mode for external servers, with a new server for each unit.
+"""Runs the test suite of Redis 8.0.2 in its mode for external servers, with a new server for each unit.
 
-The server is steadfast, or a redis-server to show which tests fail only because the suite is from another release. Tests that need
-DEBUG, a replication stream or a specific encoding are skipped. Prints the number of passed tests per unit and lists the failed tests.
-Asserts nothing about the results. Needs tclsh, redis-cli and redis-benchmark."""
+The server is steadfast, or Redis 7.4's redis-server to show which tests fail only because the suite is from another release. The units
+and the exclusions are fixed in this file. For steadfast, the script exits with 1 unless exactly the tests in
+redis_suite_failures.toml fail. Needs tclsh, redis-cli and redis-benchmark."""
 
 import os
 import re
 import shutil
 import signal
 import subprocess
+import sys
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import common
 from common import Node, Processes, RedisServer, free_port
 
+SUITE_VERSION = "8.0.2"
+# Tests that need DEBUG or Redis's replication stream, and assertions about encodings and digests.
+EXCLUSIONS = ["--tags", "-needs:debug -needs:repl", "--ignore-encoding", "--ignore-digest"]
+EXCLUDED_TESTS = [
+    # They need a hidden setting with which Redis slows itself down for tests, or look at its thread that frees memory.
+    "CLIENT KILL close the client connection during bgsave",
+    "CONFIG GET hidden configs",
+    "FUNCTION - async function flush rebuilds Lua VM without causing race condition between main and lazyfree thread",
+    # It expects an error text of Redis 8.0, and fails on Redis 7.4.
+    "XREAD and XREADGROUP against wrong parameter",
+]
 TYPE_UNITS = "string incr hash list list-2 list-3 set zset stream stream-cgroups"
 OTHER_UNITS = """expire scan multi pubsub scripting functions bitops bitfield hyperloglog geo introspection introspection-2 tracking
 keyspace dump sort other"""
@@ -24,7 +38,13 @@ TEST_TIMEOUT_SECONDS, UNIT_TIMEOUT_SECONDS = 120, 900
 PARALLEL_UNITS = 4
 
 
-def run_unit(options, unit):
+def known_failures():
+    """Returns the entry of redis_suite_failures.toml for each (unit, test)."""
+    entries = tomllib.loads(Path(__file__).with_name("redis_suite_failures.toml").read_text())["failure"]
+    return {tuple(test.split(": ", 1)): entry for entry in entries for test in entry["tests"]}
+
+
+def run_unit(options, unit, skipped):
     """Returns the suite's output without its final summary."""
     with Processes() as processes:
         if options.server.endswith("-server"):
@@ -39,8 +59,8 @@ def run_unit(options, unit):
         for tool in ("redis-cli", "redis-benchmark"):
             (root / "src" / tool).symlink_to(shutil.which(tool))
         argv = ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", server.port, "--baseport", free_port() + 32,
-                "--single", f"unit/{unit}", "--durable", "--ignore-encoding", "--ignore-digest", "--timeout", TEST_TIMEOUT_SECONDS,
-                "--tags", "-needs:debug -needs:repl"]
+                "--single", f"unit/{unit}", "--durable", "--timeout", TEST_TIMEOUT_SECONDS, *EXCLUSIONS]
+        argv += [argument for name in EXCLUDED_TESTS + skipped for argument in ("--skiptest", name)]
         suite = processes.start(argv, cwd=root, env={**os.environ, "TERM": "dumb"}, start_new_session=True)
         try:
             suite.wait(UNIT_TIMEOUT_SECONDS)
@@ -50,22 +70,39 @@ def run_unit(options, unit):
         return suite.log.read_text(errors="replace").split("The End")[0]
 
 
+def check_unit(options, unit, known):
+    """Runs a unit. Returns the number of passed tests, the names of the failed ones, and a line for each unexpected result."""
+    expected = {name: entry for (own_unit, name), entry in known.items() if own_unit == unit}
+    skipped = [name for name, entry in expected.items() if entry.get("skip")]
+    output = run_unit(options, unit, skipped)
+    failures = re.findall(r"^\[(?:err|exception|TIMEOUT)\]: (.*?)(?: in tests/\S+)?\n(.*)", output, re.MULTILINE)
+    failed = [name for name, _ in failures]
+    failed += [name for name in re.findall(r"^\[skip\]: (.*)", output, re.MULTILINE) if name in skipped]
+    surprises = [f"{name}: {message[:200]}" for name, message in failures if name not in expected]
+    surprises += [f"{name}: is listed as failing, but did not fail" for name in expected if name not in failed]
+    if "[1/1 done]" not in output:
+        surprises.append("the unit was aborted")
+    return len(re.findall(r"^\[ok\]", output, re.MULTILINE)), failed, surprises
+
+
 def main():
     parser = common.argument_parser(__doc__, "server")
-    parser.add_argument("source", help="an unpacked Redis source tree (Debian: apt-get source redis); only tests/ is used")
+    parser.add_argument("source", type=Path, help=f"the source tree of Redis {SUITE_VERSION} (Debian 13: apt-get source redis)")
     parser.add_argument("units", nargs="*", default=UNITS, metavar="unit", help="for example type/hash or expire (default: all supported)")
     options = parser.parse_args()
-    total_passed = total_failed = 0
+    if f'"{SUITE_VERSION}"' not in (options.source / "src" / "version.h").read_text():
+        parser.error(f"{options.source} is not Redis {SUITE_VERSION}")
+    known = {} if options.server.endswith("-server") else known_failures()
+    total_passed = total_failed = total_surprises = 0
     with ThreadPoolExecutor(PARALLEL_UNITS) as pool:
-        for unit, output in zip(options.units, pool.map(lambda unit: run_unit(options, unit), options.units)):
-            passed = len(re.findall(r"^\[ok\]", output, re.MULTILINE))
-            failures = re.findall(r"^\[(?:err|exception|TIMEOUT)\]: (.*?)(?: in tests/\S+)?\n(.*)", output, re.MULTILINE)
-            aborted = "" if "[1/1 done]" in output else ", aborted"
-            print(f"{unit}: {passed} passed, {len(failures)} failed{aborted}", flush=True)
-            for name, reason in failures:
-                print(f"    {name[:120]}: {reason[:200]}", flush=True)
-            total_passed, total_failed = total_passed + passed, total_failed + len(failures)
-    print(f"{total_passed} passed, {total_failed} failed")
+        results = pool.map(lambda unit: check_unit(options, unit, known), options.units)
+        for unit, (passed, failed, surprises) in zip(options.units, results):
+            print(f"{unit}: {passed} passed, {len(failed)} failed", *surprises, sep="\n    ", flush=True)
+            total_passed += passed
+            total_failed += len(failed)
+            total_surprises += len(surprises)
+    print(f"{total_passed} passed, {total_failed} failed, {total_surprises} unexpected")
+    sys.exit(1 if total_surprises else 0)
 
 
 if __name__ == "__main__":
