@@ -168,7 +168,7 @@ impl StateMachine {
         let is_here = |number: &u64| {
             let node = waiters.get(*number).map(|waiter| waiter.source.node);
             let gateway = node.and_then(|node| self.gateways.get(&node));
-            let is_away = gateway.is_some_and(|gateway| gateway.is_away);
+            let is_away = gateway.is_some_and(|gateway| gateway.away_since.is_some());
             if is_away {
                 mark::reached(Mark::WaiterPassedOver);
             }
@@ -191,8 +191,11 @@ impl StateMachine {
     ) {
         let gateway = self.gateways.get_mut(&node);
         let gateway = gateway.filter(|gateway| gateway.state.incarnation == incarnation);
-        let Some(gateway) = gateway.filter(|gateway| gateway.is_away != is_away) else { return };
-        gateway.is_away = is_away;
+        let Some(gateway) = gateway.filter(|gateway| gateway.away_since.is_some() != is_away)
+        else {
+            return;
+        };
+        gateway.away_since = is_away.then_some(self.stamp.time);
         if !is_away {
             for (db, key) in self.keyspace.waiters.keys_of_node(node) {
                 self.keyspace.signal(db, &key);

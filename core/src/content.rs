@@ -199,7 +199,11 @@ mod tests {
             8 => ledger.give_back(&group, some, rng.below(3)),
             _ => {
                 let ms = stream.head().last.ms + 1 + rng.below(2);
-                stream.add(Id { ms, seq: rng.below(2) }, &[b"field", one, &one[..1], other]);
+                stream.add(
+                    Id { ms, seq: rng.below(2) },
+                    &[b"field", one, &one[..1], other],
+                    crate::collections::NodeLimits::DEFAULT,
+                );
             }
         }
     }

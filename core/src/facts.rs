@@ -182,6 +182,7 @@ impl StateMachine {
             put(xxh3_128(&gateway.joined));
             put(u128::from(gateway.flags()));
             put(u128::from(gateway.room_bytes));
+            gateway.away_since.inspect(|since| put(u128::from(since.0)));
         }
         put(self.keyspace.waiters.digest());
         put(u128::from(self.keyspace.waiters.next_number()));

@@ -9,6 +9,7 @@ use crate::canary::{Canary, is_planted};
 use crate::entry::{Parcel, Part};
 use crate::machine::GatewayState;
 use crate::mark::{self, Mark};
+use crate::stamp::UnixMillis;
 
 /// Bytes of a batch that comes in parts; nothing of a longer one is executed. The gateways refuse larger requests
 /// before they number them.
@@ -45,14 +46,14 @@ pub(crate) struct Gateway {
     pub(crate) joined: Vec<u8>,
     /// Parts of that batch were dropped: nothing of it is executed.
     pub(crate) dropped: Option<Dropped>,
-    /// The leader does not hear it: its waiters are passed over.
-    pub(crate) is_away: bool,
+    /// Since when the leader cannot reach it. Meanwhile its waiters are passed over.
+    pub(crate) away_since: Option<UnixMillis>,
 }
 
 impl Gateway {
     pub(crate) fn new(state: GatewayState, announced: String) -> Self {
         let joined = Vec::new();
-        Self { state, announced, room_bytes: 0, joined, dropped: None, is_away: false }
+        Self { state, announced, room_bytes: 0, joined, dropped: None, away_since: None }
     }
 
     /// The batch that ends with this parcel, empty while parts are missing. `fits` says whether there is memory for the parcel.
@@ -97,7 +98,7 @@ impl Gateway {
             Some(Dropped::Expired) => 1,
             Some(Dropped::TooLarge) => 0b100,
         };
-        dropped | u8::from(self.is_away) << 1
+        dropped | u8::from(self.away_since.is_some()) << 1
     }
 
     /// Forgets what has come of a batch in parts.

@@ -14,6 +14,8 @@ const CLASS_AND_STAR_BYTES_MAX: usize = 1024;
 const WILDCARD_SEGMENT_BYTES_MAX: usize = u128::BITS as usize;
 /// A segment of up to this many pattern bytes is tried at each position, which needs no setup.
 const SHORT_SEGMENT_BYTES_MAX: usize = 16;
+/// Redis gives up on a pattern in which more segments than this follow a star, and reports no match.
+const SEGMENTS_MAX: usize = 1000;
 /// The work of reading one byte of a pattern or subject, in the unit of `crate::work`.
 const WORK_PER_BYTE: usize = 8;
 
@@ -60,8 +62,13 @@ pub fn matches(mut pattern: &[u8], mut subject: &[u8]) -> bool {
         let (true, used) = one(pattern, *byte) else { return false };
         (pattern, subject) = (&pattern[used..], rest);
     }
+    let mut segments = 0;
     while let [b'*', rest @ ..] = pattern {
         let Some(segment) = Segment::first_of(rest, subject.len()) else { return false };
+        segments += usize::from(segment.length > 0);
+        if segments > SEGMENTS_MAX {
+            return false;
+        }
         pattern = &rest[segment.text.len()..];
         if pattern.is_empty() {
             return segment.matches(&subject[subject.len() - segment.length..]);

@@ -34,8 +34,8 @@ const INDEX_BITS: u32 = 14;
 const COUNTED_BITS: u32 = 64 - INDEX_BITS;
 const REGISTERS: usize = 1 << INDEX_BITS;
 const DENSE_BYTES: usize = HEAD_BYTES + REGISTERS * 6 / 8;
-/// A sparse one that would grow longer becomes dense (`hll-sparse-max-bytes`).
-const SPARSE_BYTES_MAX: usize = 3000;
+/// The default of `hll-sparse-max-bytes`: a sparse one that would grow longer becomes dense.
+pub(crate) const SPARSE_BYTES_MAX: usize = 3000;
 /// What runs can hold.
 const ZEROES_MAX: usize = 64;
 const VALUE_MAX: u8 = 32;
@@ -261,9 +261,13 @@ fn register_of(element: &[u8]) -> (usize, u8) {
 }
 
 /// Adds an element; whether a register was raised.
-pub(crate) fn add(bytes: &mut Vec<u8>, element: &[u8]) -> Result<bool, Damaged> {
+pub(crate) fn add(
+    bytes: &mut Vec<u8>,
+    element: &[u8],
+    sparse_bytes_max: usize,
+) -> Result<bool, Damaged> {
     let (index, value) = register_of(element);
-    raise(bytes, index, value)
+    raise(bytes, index, value, sparse_bytes_max)
 }
 
 /// The bytes of a dense one that change if an element is added, with the estimate's if that is not out of date; none if none do.
@@ -295,11 +299,16 @@ pub(crate) fn patch_for(bytes: &[u8], elements: &[&[u8]]) -> Option<(usize, Vec<
 }
 
 /// Raises a register; whether it was lower.
-pub(crate) fn raise(bytes: &mut Vec<u8>, index: usize, value: u8) -> Result<bool, Damaged> {
+pub(crate) fn raise(
+    bytes: &mut Vec<u8>,
+    index: usize,
+    value: u8,
+    sparse_bytes_max: usize,
+) -> Result<bool, Damaged> {
     let was_lower = if is_dense(bytes) {
         raise_dense(bytes, index, value)
     } else {
-        raise_sparse(bytes, index, value)?
+        raise_sparse(bytes, index, value, sparse_bytes_max)?
     };
     if was_lower {
         mark_stale(bytes);
@@ -315,7 +324,12 @@ pub(crate) fn mark_stale(bytes: &mut [u8]) {
 }
 
 /// The run that holds the register is cut into up to three, and equal neighbours are joined, all as Redis does it: the bytes are the same.
-fn raise_sparse(bytes: &mut Vec<u8>, index: usize, value: u8) -> Result<bool, Damaged> {
+fn raise_sparse(
+    bytes: &mut Vec<u8>,
+    index: usize,
+    value: u8,
+    sparse_bytes_max: usize,
+) -> Result<bool, Damaged> {
     let promote = |bytes: &mut Vec<u8>| {
         make_dense(bytes)?;
         Ok(raise_dense(bytes, index, value))
@@ -349,7 +363,7 @@ fn raise_sparse(bytes: &mut Vec<u8>, index: usize, value: u8) -> Result<bool, Da
     put(&mut new, left);
     put_values(&mut new, value, 1);
     put(&mut new, right);
-    if new.len() > run.bytes && bytes.len() + new.len() - run.bytes > SPARSE_BYTES_MAX {
+    if new.len() > run.bytes && bytes.len() + new.len() - run.bytes > sparse_bytes_max {
         return promote(bytes);
     }
     bytes.splice(at..at + run.bytes, new);
@@ -439,7 +453,9 @@ pub(crate) fn self_test() -> Result<bool, Damaged> {
     make_dense(&mut dense)?;
     for count in 1..=TESTED {
         let element = count.to_le_bytes();
-        if add(&mut sparse, &element)? != add(&mut dense, &element)? {
+        if add(&mut sparse, &element, SPARSE_BYTES_MAX)?
+            != add(&mut dense, &element, SPARSE_BYTES_MAX)?
+        {
             return Ok(false);
         }
     }
@@ -486,7 +502,9 @@ mod tests {
                 bytes[STALE_AT] &= !STALE;
             }
             let (mut patched, patch) = (bytes.clone(), patch_for(&bytes, &elements));
-            let raised = elements.iter().filter(|element| add(&mut bytes, element).unwrap());
+            let raised = elements
+                .iter()
+                .filter(|element| add(&mut bytes, element, SPARSE_BYTES_MAX).unwrap());
             assert_eq!(raised.count() > 0, patch.is_some());
             let (start, patch) = patch.unwrap_or_default();
             patched[start..][..patch.len()].copy_from_slice(&patch);
@@ -507,9 +525,9 @@ mod tests {
         make_dense(&mut dense).expect("it is whole");
         for count in 1..=30_000_u32 {
             let element = format!("element {count}");
-            let raised = add(&mut bytes, element.as_bytes());
+            let raised = add(&mut bytes, element.as_bytes(), SPARSE_BYTES_MAX);
             let (before, changed) = (dense.clone(), changed_by(&dense, element.as_bytes()));
-            assert_eq!(raised, add(&mut dense, element.as_bytes()));
+            assert_eq!(raised, add(&mut dense, element.as_bytes(), SPARSE_BYTES_MAX));
             assert_eq!(raised, Ok(changed.is_some()));
             let changed = changed.unwrap_or(0..0);
             assert!(before[..changed.start] == dense[..changed.start]);
@@ -539,14 +557,15 @@ mod tests {
     fn damage_is_refused() {
         let mut whole = empty();
         for at in 0..300 {
-            add(&mut whole, format!("{at}").as_bytes()).expect("it is whole");
+            add(&mut whole, format!("{at}").as_bytes(), SPARSE_BYTES_MAX).expect("it is whole");
         }
         for at in HEAD_BYTES..whole.len() {
             for change in [1, 0x40, 0x80, 0xFF] {
                 let mut bytes = whole.clone();
                 bytes[at] ^= change;
                 let was_whole = is_whole(&bytes);
-                let added = (0..50).map(|at| add(&mut bytes, format!("new {at}").as_bytes()));
+                let added = (0..50)
+                    .map(|at| add(&mut bytes, format!("new {at}").as_bytes(), SPARSE_BYTES_MAX));
                 assert!(added.filter(Result::is_err).count() == 0 || !was_whole);
             }
             assert!(!is_whole(&whole[..at]));

@@ -106,6 +106,8 @@ pub(crate) struct Keyspace {
     /// How keys were used, as this replica has seen it.
     pub(crate) accesses: Accesses,
     pub(crate) room: Room,
+    /// Whether `min-replicas-to-write` forbids the running request to write. It is derived before each request.
+    pub(crate) lacks_replicas: bool,
     pub(crate) pubsub: PubSub,
     pub(crate) acl: Acl,
     undo: UndoList,
@@ -264,6 +266,7 @@ impl Keyspace {
             settings: Settings::default(),
             accesses: Accesses::default(),
             room: Room::default(),
+            lacks_replicas: false,
             pubsub: PubSub::default(),
             acl: Acl::default(),
             undo: UndoList::default(),
@@ -683,7 +686,7 @@ impl Keyspace {
 
     pub(crate) fn configure(&mut self, settings: Settings) {
         let old = self.adopt(settings);
-        self.undo.push(Undo::Configured(old));
+        self.undo.push(Undo::Configured(old.into()));
     }
 
     /// Keeps the inverse of a change of subscriptions, or of a message; whether there was one. The revision stays: no key is touched.

@@ -17,6 +17,7 @@ pub mod glob;
 pub mod hash;
 pub mod machine;
 pub mod mark;
+pub mod min_replicas;
 pub mod number;
 pub mod pubsub;
 pub mod rdb;

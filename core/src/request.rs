@@ -36,6 +36,9 @@ impl StateMachine {
             return Handled::Outcome(Outcome::TooLate);
         }
         self.statistics.requests += 1;
+        if let Some(refusal) = self.check_replicas(request) {
+            return Handled::Outcome(Outcome::Reply(Reply::Error(refusal)));
+        }
         let is_client = request.client != entry::NODE_ITSELF;
         let refusal = is_client.then(|| self.refusal_when_full(&request.body)).flatten();
         if let Some(refusal) = refusal {

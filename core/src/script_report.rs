@@ -1,12 +1,17 @@
 //! What a script did besides replying, for the node of its client: calls for `MONITOR` and `INFO commandstats`, and lines of `redis.log`.
 //! The report is bounded and is not part of the replicated state.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+
+use crate::error::ReplyError;
 
 /// Bytes of calls that are kept for `MONITOR`, which sees them only when the script has ended.
 const CALLS_BYTES_MAX: usize = 1 << 20;
 /// Bytes that an argument of such a call takes beside its contents.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
+/// Bytes of an error that are kept to recognize it in the reply of the script.
+const ERROR_PREFIX_BYTES: usize = 64;
 /// The levels of `redis.log`.
 const LOG_LEVELS: usize = 4;
 /// Lines that are kept per level, so that debug lines cannot displace a warning.
@@ -36,6 +41,10 @@ pub struct ScriptReport {
     calls: Vec<ScriptCall>,
     calls_bytes: usize,
     counts: Vec<CallCount>,
+    /// How many calls failed with each error code. The codes of commands are a small fixed set.
+    errors: BTreeMap<Vec<u8>, u64>,
+    /// The start of the last of these errors.
+    last_error: Vec<u8>,
     log_lines: Vec<(u8, Vec<u8>)>,
     /// Lines that were logged at each level, including the dropped ones.
     logged: [u64; LOG_LEVELS],
@@ -56,6 +65,11 @@ impl ScriptReport {
     /// The number of calls of each command.
     pub fn counts(&self) -> &[CallCount] {
         &self.counts
+    }
+
+    /// The number of failed calls by error code, without an error that became the script's own reply.
+    pub fn errors(&self) -> impl Iterator<Item = (&[u8], u64)> {
+        self.errors.iter().map(|(code, count)| (&code[..], *count)).filter(|(_, count)| *count > 0)
     }
 
     /// The lines of `redis.log` in order, each with its level from 0 (debug) to 3 (warning).
@@ -89,6 +103,23 @@ impl ScriptReport {
         self.count_of(name).rejected += 1;
     }
 
+    pub(crate) fn count_error(&mut self, error: &ReplyError) {
+        self.has_contents = true;
+        let text = error.text();
+        self.last_error = text.get(..ERROR_PREFIX_BYTES).unwrap_or(text).to_vec();
+        *self.errors.entry(code_of(&self.last_error).to_vec()).or_default() += 1;
+    }
+
+    /// Notes the error that a script replies with. If it passes on the error of its last failed call, Redis counts that only once.
+    pub(crate) fn end_with_error(&mut self, error: &ReplyError) {
+        let last = core::mem::take(&mut self.last_error);
+        if let Some(count) = self.errors.get_mut(code_of(&last))
+            && error.text().starts_with(&last)
+        {
+            *count -= 1;
+        }
+    }
+
     fn count_of(&mut self, name: &'static str) -> &mut CallCount {
         self.has_contents = true;
         let position = self.counts.iter().position(|count| count.name == name);
@@ -115,4 +146,9 @@ impl ScriptReport {
         counts.clear();
         *self = Self { counts, ..Self::default() };
     }
+}
+
+/// The first word of an error.
+fn code_of(error: &[u8]) -> &[u8] {
+    error.split(|byte| *byte == b' ').next().unwrap_or_default()
 }

@@ -6,9 +6,11 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::accesses::Noted;
+use crate::collections::NodeLimits;
 use crate::error::{ReplyError, Result};
 use crate::events::{Class, Classes};
 use crate::eviction::{Order, Policy};
+use crate::hyperloglog::SPARSE_BYTES_MAX;
 use crate::number::{parse_int, parse_memory};
 
 /// Instructions that a script may be allowed: some minutes, in which no node does anything else.
@@ -24,7 +26,7 @@ struct Setting {
 }
 
 /// Snapshots know a setting by its place here: a new one goes to the end.
-const TABLE: [Setting; 7] = [
+const TABLE: [Setting; 12] = [
     Setting {
         name: "notify-keyspace-events",
         default: 0,
@@ -37,12 +39,7 @@ const TABLE: [Setting; 7] = [
         parse: |text| number(text, 1, SCRIPT_INSTRUCTIONS_MAX),
         show: |count| count.to_string(),
     },
-    Setting {
-        name: "maxmemory",
-        default: 0,
-        parse: |text| parse_memory(text).ok_or_else(|| "argument must be a memory value".into()),
-        show: |bytes| bytes.to_string(),
-    },
+    Setting { name: "maxmemory", default: 0, parse: memory, show: |bytes| bytes.to_string() },
     Setting {
         name: "maxmemory-policy",
         default: Policy::DEFAULT,
@@ -62,7 +59,46 @@ const TABLE: [Setting; 7] = [
         parse: |text| number(text, 0, i64::from(i32::MAX)),
         show: |minutes| minutes.to_string(),
     },
+    Setting {
+        name: "min-replicas-to-write",
+        default: 0,
+        parse: |text| number(text, 0, i64::from(i32::MAX)),
+        show: |value| value.to_string(),
+    },
+    Setting {
+        name: "min-replicas-max-lag",
+        default: 10,
+        parse: |text| number(text, 0, i64::from(i32::MAX)),
+        show: |value| value.to_string(),
+    },
+    Setting {
+        name: "stream-node-max-entries",
+        default: NodeLimits::DEFAULT.entries,
+        parse: |text| number(text, 0, i64::MAX),
+        show: |value| value.to_string(),
+    },
+    Setting {
+        name: "stream-node-max-bytes",
+        default: NodeLimits::DEFAULT.bytes,
+        parse: memory,
+        show: |value| value.to_string(),
+    },
+    Setting {
+        name: "hll-sparse-max-bytes",
+        default: SPARSE_BYTES_MAX as u64,
+        parse: memory,
+        show: |value| value.to_string(),
+    },
 ];
+
+/// The index of a setting in the table. Call it in a `const` block, so that an unknown name does not compile.
+const fn position(name: &str) -> usize {
+    let mut index = 0;
+    while !TABLE[index].name.eq_ignore_ascii_case(name) {
+        index += 1;
+    }
+    index
+}
 
 /// All of them, with their values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -116,6 +152,27 @@ impl Settings {
             }
             Order::Random | Order::SoonestDeadline => Noted::Nothing,
         }
+    }
+
+    /// `min-replicas-to-write` and `min-replicas-max-lag` in seconds, or `None` if either is 0, which turns the check off.
+    #[inline]
+    pub(crate) const fn min_replicas(&self) -> Option<(u64, u64)> {
+        let count = self.values[const { position("min-replicas-to-write") }];
+        let lag_seconds = self.values[const { position("min-replicas-max-lag") }];
+        if count > 0 && lag_seconds > 0 { Some((count, lag_seconds)) } else { None }
+    }
+
+    /// When a node of a stream is full.
+    pub(crate) const fn stream_node_limits(&self) -> NodeLimits {
+        NodeLimits {
+            entries: self.values[const { position("stream-node-max-entries") }],
+            bytes: self.values[const { position("stream-node-max-bytes") }],
+        }
+    }
+
+    /// The size above which a HyperLogLog becomes dense.
+    pub(crate) const fn hll_sparse_bytes_max(&self) -> usize {
+        self.values[const { position("hll-sparse-max-bytes") }] as usize
     }
 
     /// Names and values, as CONFIG GET tells them.
@@ -183,6 +240,10 @@ pub fn refusal(name: &str, why: &str) -> ReplyError {
 /// What CONFIG SET answers if there is no such setting.
 pub fn unknown(name: &str) -> ReplyError {
     ReplyError::made(format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"))
+}
+
+fn memory(text: &[u8]) -> core::result::Result<u64, String> {
+    parse_memory(text).ok_or_else(|| "argument must be a memory value".into())
 }
 
 fn yes_or_no(text: &[u8]) -> core::result::Result<u64, String> {

@@ -90,7 +90,7 @@ pub(crate) enum Undo {
     Script(scripts::Change),
     ScriptsFlushed(Box<Scripts>),
     Library(functions::Change),
-    Configured(Settings),
+    Configured(Box<Settings>),
     PubSub(pubsub::Change),
     User(acl::Change),
 }

@@ -29,6 +29,7 @@ use crate::client::Client;
 use crate::lookahead::{PutOff, reads_key};
 use crate::refusal;
 use crate::resp::{Decoded, Decoder, Limits, TOO_LARGE, likely_keys};
+use crate::session::REPLY_BLOCK_BYTES;
 use crate::shell::{SharedShell, Shell};
 pub(crate) use busy::ConnectionSet;
 use input::{Reading, discard, lend_reader, refuse_request};
@@ -112,7 +113,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
             let has_waited = self.take_up();
             let fresh = !has_waited && self.client.line.borrow().output.is_empty();
             let held_up = self.run_commands();
-            if self.client.line.borrow().overrun {
+            if self.is_overrun() {
                 return Poll::Ready(Break(())); // its client does not take its replies, or has missed some: nothing more is sent
             }
             if self.hold_output(context, fresh) {
@@ -173,6 +174,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                 }
             }
         }
+    }
+
+    /// Whether the connection must close instead of sending its output. As in Redis, the hard limit is checked before any of the
+    /// output is sent, unless it fits into the fixed reply buffer.
+    #[inline]
+    fn is_overrun(&self) -> bool {
+        if self.client.line.borrow().unsent() > REPLY_BLOCK_BYTES {
+            self.shell.borrow().enforce_hard_limit(&self.client);
+        }
+        self.client.line.borrow().overrun
     }
 
     /// Sends the state instead of replies, a piece when the one before has left, and then ends the connection.

@@ -11,6 +11,7 @@ use steadfast_core::entry;
 use steadfast_core::error::ReplyError;
 use steadfast_core::machine::ReadOutcome;
 use steadfast_core::mark::{self, Mark};
+use steadfast_core::min_replicas::{NO_REPLICAS, needs_replicas};
 use steadfast_core::reply::Reply;
 use steadfast_replication::ports::Clock;
 
@@ -20,10 +21,11 @@ use crate::commands::{Found, LocalHandler, LocalOutcome, find, selected_database
 use crate::packed::PackedCommands;
 use crate::permission::UserName;
 use crate::pubsub::{is_for_subscribers, is_subscription, pong};
+use crate::queued_login::QueuedLogin;
 use crate::refusal;
 use crate::replies::EXEC;
 use crate::resp::{Protocol, encoded_bytes_max};
-use crate::session::Consistency;
+use crate::session::{Consistency, Session};
 use crate::shell::Shell;
 use crate::surroundings::{contain_no_op, contain_read};
 
@@ -195,6 +197,10 @@ impl<C: Clock> Shell<C> {
                 if may_grow && self.machine.is_full() {
                     return Err(self.refuse_when_full());
                 }
+                if self.machine.lacks_replicas() && self.importer.is_none() && needs_replicas(spec)
+                {
+                    return Err(NO_REPLICAS);
+                }
                 self.admit_write(spec.name).or_else(|error| {
                     let is_read = !facts.in_multi && self.machine.is_read_only_script(spec, argv);
                     if is_read { Ok(()) } else { Err(error) }
@@ -226,8 +232,8 @@ impl<C: Clock> Shell<C> {
 
     fn admit_queued(&mut self, facts: &Facts, argv: &[&[u8]]) -> Result<(), ReplyError> {
         self.admit_command(facts, find(argv)?, argv).map_err(|error| {
-            let is_full = error.text().starts_with(b"OOM ");
-            if is_full { refusal::exec_aborted_by(&error) } else { error }
+            let aborts = error.text().starts_with(b"OOM ") || error == NO_REPLICAS;
+            if aborts { refusal::exec_aborted_by(&error) } else { error }
         })?;
         self.shared_part(&mut None, argv).map(drop)
     }
@@ -396,7 +402,10 @@ impl<C: Clock> Shell<C> {
                 self.enqueue_read(client, waiting_read(facts, argv, Purpose::Dump));
                 client.line.borrow_mut().stalled = true; // nothing comes behind it
             }
-            LocalHandler::Exec => self.exec(client, facts),
+            LocalHandler::Exec => {
+                client.session.borrow_mut().note_exec(argv);
+                self.exec(client, facts);
+            }
             LocalHandler::Await(parse) => match parse(argv) {
                 Ok(awaited) => self.begin_to_await(client, facts.protocol, awaited),
                 Err(error) => answer(client, facts, &Reply::Error(error)),
@@ -510,11 +519,16 @@ impl<C: Clock> Shell<C> {
         {
             return answer(client, facts, &Reply::Error(error)); // the disk has filled up since it was queued, say
         }
-        let (plan, replacements) =
-            if multi.local_bytes > 0 { self.plan_exec(&multi.calls) } else { Default::default() };
+        let (plan, replacements) = if multi.local_bytes > 0 {
+            self.plan_exec(client, &multi.calls)
+        } else {
+            Default::default()
+        };
         let mut replacements = replacements.iter();
         let (mut db, mut subscribes) = (facts.db, false);
-        let calls = multi.calls.commands().filter_map(|argv| match find(&argv) {
+        let mut refused = plan.refused().into_iter();
+        let calls = multi.calls.commands().filter(|_| refused.next() != Some(true));
+        let calls = calls.filter_map(|argv| match find(&argv) {
             Ok(Found::Local(_)) => {
                 db = selected_database(&argv).unwrap_or(db); // a SELECT moves the commands behind it, though it has not run
                 let replacement = replacements.next()?.as_ref()?;
@@ -544,11 +558,21 @@ impl<C: Clock> Shell<C> {
     }
 
     /// Decides where each queued command runs. Also returns, for each node-local one, the command that replaces it in the log, if any.
-    fn plan_exec(&self, calls: &PackedCommands) -> (ExecPlan, Vec<Option<Vec<Vec<u8>>>>) {
+    fn plan_exec(
+        &self,
+        client: &Client,
+        calls: &PackedCommands,
+    ) -> (ExecPlan, Vec<Option<Vec<Vec<u8>>>>) {
         let mut config = None; // a change of settings holds for the commands behind it, though it has not run
         let (mut plan, mut replacements) = (ExecPlan::default(), Vec::new());
+        let mut login = QueuedLogin::new(&client.session.borrow());
         for argv in calls.commands() {
-            if !matches!(find(&argv), Ok(Found::Local(_))) {
+            let found = find(&argv).ok();
+            if let Some(Err(refusal)) = found.map(|found| login.admit(self, found, &argv)) {
+                plan.calls.push(Planned::Refused(refusal));
+                continue;
+            }
+            if !matches!(found, Some(Found::Local(_))) {
                 plan.calls.push(Planned::Logged);
                 continue;
             }
@@ -614,7 +638,9 @@ impl<C: Clock> Shell<C> {
             reply
         });
         if !answers_last {
-            self.note_local(client, EXEC, &[b"EXEC"], &reply);
+            let Session { exec_name, protocol, .. } = *client.session.borrow();
+            self.note_local(client, EXEC, &[&exec_name], &reply);
+            client.line.borrow_mut().answer_exec_in(protocol);
         }
         client.line.borrow_mut().closing |= closes;
         reply

@@ -191,7 +191,7 @@ impl<C: Clock> NodeFacts for Shell<C> {
     }
 
     fn blocked_count(&self) -> usize {
-        self.waiting.len() + self.awaiting.blocked_count()
+        self.waiting.len() + self.awaiting.blocked_count() + self.paused_count()
     }
 
     fn node_id(&self) -> u64 {
@@ -225,7 +225,7 @@ impl<C: Clock> NodeFacts for Shell<C> {
         let usage = self.clients.get(&session.id).map(|client| {
             let (unread, unread_free) = client.input.get();
             let usage = client.line.borrow().usage(self.clock.monotonic());
-            Usage { unread, unread_free, ..usage }
+            Usage { unread, unread_free, is_paused: self.is_paused(client), ..usage }
         });
         session.line(self.clock.wall_ms(), self.counts_of(session), usage.unwrap_or_default())
     }

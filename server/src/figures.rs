@@ -29,6 +29,8 @@ pub struct Figures {
     pub(crate) ended_by_query: u64,
     /// and because one did not take what it was sent.
     pub(crate) ended_by_output: u64,
+    /// Syncs of the log that took longer than [`DELAYED_SYNC`].
+    pub(crate) delayed_syncs: u64,
     /// When it was last logged that somebody speaks HTTP.
     http_logged: Option<Duration>,
     seed: u64,
@@ -36,6 +38,9 @@ pub struct Figures {
 
 /// Who speaks HTTP is logged once in this time at the most: it may be tried without end.
 const HTTP_LOGGED_EVERY: Duration = Duration::from_secs(60);
+
+/// Redis counts an `aof_delayed_fsync` when a sync has not finished after this time.
+const DELAYED_SYNC: Duration = Duration::from_secs(2);
 
 impl Figures {
     pub(crate) const fn new(started: Duration, started_ms: u64) -> Self {
@@ -53,6 +58,7 @@ impl Figures {
             evicted_clients: 0,
             ended_by_query: 0,
             ended_by_output: 0,
+            delayed_syncs: 0,
             http_logged: None,
             seed: 0,
         }
@@ -64,6 +70,12 @@ impl Figures {
         (self.commands_received, self.snapshot_step_max) = (0, Duration::ZERO);
         (self.refused_full, self.evicted_clients) = (0, 0);
         (self.ended_by_query, self.ended_by_output) = (0, 0);
+        self.delayed_syncs = 0;
+    }
+
+    /// Counts a sync of the log if it was slow.
+    pub(crate) fn note_sync(&mut self, took: Duration) {
+        self.delayed_syncs += u64::from(took > DELAYED_SYNC);
     }
 
     pub(crate) const fn command_received(&mut self) {
@@ -91,5 +103,22 @@ impl Figures {
     pub(crate) const fn read_seed(&mut self) -> u64 {
         self.seed = self.seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
         self.seed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Only syncs of more than two seconds count, until CONFIG RESETSTAT.
+    #[test]
+    fn slow_syncs_are_counted() {
+        let mut counters = Figures::new(Duration::ZERO, 0);
+        for millis in [0, 2000, 2001, 9000] {
+            counters.note_sync(Duration::from_millis(millis));
+        }
+        assert_eq!(counters.delayed_syncs, 2);
+        counters.reset();
+        assert_eq!(counters.delayed_syncs, 0);
     }
 }

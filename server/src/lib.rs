@@ -52,6 +52,7 @@ mod packed;
 mod pause;
 mod permission;
 mod pubsub;
+mod queued_login;
 mod reads;
 mod reclaim;
 mod refusal;

@@ -1,7 +1,7 @@
 //! How much output a client may leave untaken before its connection ends, by class, in the form of Redis's
 //! `client-output-buffer-limit`. Messages come without being asked for, so subscribers have a limit that ordinary replies do not need:
-//! those stop by themselves, since no further command of a client runs while it does not take its replies. Who sets one all the same has
-//! it looked at once a second, for what a single reply can be.
+//! those stop by themselves, since no further command of a client runs while it does not take its replies. If one is set, it is checked
+//! before a large reply is sent, and once a second for the soft limit.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct OutputLimit {
     pub soft_time: Duration,
 }
 
-/// All classes that can be set. Nothing here has replicas as Redis has them: theirs is kept for whoever sets it.
+/// All classes that can be set. The limit for replicas applies to a client that takes a dump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutputLimits {
     /// `normal`.

@@ -49,6 +49,17 @@ impl<C: Clock> Shell<C> {
         }
     }
 
+    /// Whether a command of the client is waiting for the pause to end.
+    pub(crate) fn is_paused(&self, client: &Client) -> bool {
+        self.pause.is_some() && client.held_back.get()
+    }
+
+    /// The number of clients that are waiting for the pause to end.
+    pub(crate) fn paused_count(&self) -> usize {
+        self.pause
+            .map_or(0, |_| self.clients.values().filter(|client| self.is_paused(client)).count())
+    }
+
     /// Whether a command has to wait until the pause is over. Strangers' are refused at once: nothing of theirs is kept.
     #[inline]
     pub(crate) fn holds_back(&self, client: &Client, argv: &[&[u8]]) -> bool {

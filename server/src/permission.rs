@@ -202,7 +202,7 @@ impl<C: Clock> Shell<C> {
         self.words_for_log(words, argv).ok()
     }
 
-    fn check(&self, name: &[u8], asked: &Asked<'_>) -> Result<(), Denied> {
+    pub(crate) fn check(&self, name: &[u8], asked: &Asked<'_>) -> Result<(), Denied> {
         let user = self.machine.users().get(name);
         user.map_or(Err(Denied::Command), |user| user.check(asked))
     }

@@ -20,6 +20,7 @@ use steadfast_replication::ports::Clock;
 use crate::blocking::ENDS_WAITING;
 use crate::client::{Client, ExecPlan, Place, Planned};
 use crate::discovery;
+use crate::output_limit::OutputLimit;
 use crate::resp::Protocol;
 use crate::session::Session;
 use crate::shell::{Owner, Shell};
@@ -242,10 +243,33 @@ impl<C: Clock> Shell<C> {
 
     /// Ends connections whose output has been beyond the soft limit for too long.
     pub(crate) fn bound_outputs(&self) {
-        let (limits, now) = (self.config.output_limits, self.clock.monotonic());
+        let now = self.clock.monotonic();
         for client in self.clients.values() {
-            let limit = if client.subscriber.get() { limits.pubsub } else { limits.normal };
+            let limit = self.output_limit(client);
             client.line.borrow_mut().bound(limit, now);
+        }
+    }
+
+    /// Closes a client's connection if its unsent output exceeds the hard limit.
+    #[cold]
+    pub(crate) fn enforce_hard_limit(&self, client: &Client) {
+        let (limit, mut line) = (self.output_limit(client), client.line.borrow_mut());
+        if limit.hard_bytes > 0 && line.unsent() as u64 > limit.hard_bytes {
+            line.bound(limit, self.clock.monotonic());
+        }
+    }
+
+    /// The `client-output-buffer-limit` of a client's class. The node's own import has none.
+    fn output_limit(&self, client: &Client) -> OutputLimit {
+        let (limits, session) = (self.config.output_limits, client.session.borrow());
+        if Some(client.id) == self.importer {
+            OutputLimit::default()
+        } else if session.takes_dump {
+            limits.replica
+        } else if client.subscriber.get() && !self.counts_of(&session).is_empty() {
+            limits.pubsub
+        } else {
+            limits.normal
         }
     }
 

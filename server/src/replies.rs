@@ -25,6 +25,7 @@ use crate::client::Client;
 use crate::output_limit::OutputLimits;
 use crate::refusal;
 use crate::run::Observer;
+use crate::session::Session;
 use crate::shell::{Executed, Owner, fill};
 use crate::tracking::{Mail, Own, Tracking};
 
@@ -119,9 +120,9 @@ impl<C: Clock> Replies<'_, C> {
         }
         if is_transaction && ticket < ENDS_WAITING {
             let took = self.now.saturating_sub(began);
-            let db = client.session.borrow().db;
+            let Session { db, exec_name, .. } = *client.session.borrow();
             let finished =
-                Finished { command: EXEC, argv: &[b"EXEC"], db, took, has_failed: false };
+                Finished { command: EXEC, argv: &[&exec_name], db, took, has_failed: false };
             self.activity.finish(&client, &finished, self.now, self.limits);
         }
         client.wrote_at.set(self.index);

@@ -24,6 +24,8 @@ const WORD_OVERHEAD_BYTES: usize = 24;
 const WATCH_BYTES: usize = 96;
 /// The memory that EXEC needs for each call of a transaction that has node-local commands.
 const PLANNED_CALL_BYTES: usize = 32;
+/// The size of Redis's fixed reply buffer (`obl`), and of each block in the list of further output (`oll`, `omem`).
+pub(crate) const REPLY_BLOCK_BYTES: usize = 16 << 10;
 /// Calls kept for one EXEC.
 const QUEUED_CALLS_MAX: usize = 1 << 20;
 
@@ -121,6 +123,8 @@ pub struct Usage {
     pub held: usize,
     /// How long it has neither said nor been told anything.
     pub idle: Duration,
+    /// Whether `CLIENT PAUSE` holds back its next command.
+    pub is_paused: bool,
 }
 
 /// What all connections of a node come to.
@@ -186,6 +190,8 @@ pub struct Session {
     pub events: Events,
     /// An open transaction.
     pub multi: Option<Multi>,
+    /// How the client spelled its last EXEC, for MONITOR.
+    pub exec_name: [u8; 4],
     /// Preconditions of the next EXEC.
     pub watched: WatchedKeys,
     /// A command of it waits for a key.
@@ -271,6 +277,7 @@ impl Session {
             last_command: "NULL",
             events: Events::default(),
             multi: None,
+            exec_name: *b"EXEC",
             watched: WatchedKeys::default(),
             blocked: false,
             watch_refused: false,
@@ -352,6 +359,12 @@ impl Session {
         Reply::Ok
     }
 
+    /// Remembers the spelling of an EXEC, which MONITOR shows only after the transaction has been applied.
+    pub fn note_exec(&mut self, argv: &[&[u8]]) {
+        self.exec_name =
+            argv.first().and_then(|name| name.first_chunk()).copied().unwrap_or(*b"EXEC");
+    }
+
     /// DISCARD.
     pub fn discard(&mut self) -> Reply<'static> {
         if self.multi.take().is_none() {
@@ -407,7 +420,7 @@ impl Session {
         (self.library, self.library_version) = (old.library, old.library_version);
     }
 
-    fn flags(&self, subscribed: bool) -> String {
+    fn flags(&self, subscribed: bool, is_paused: bool) -> String {
         let by_file = matches!(self.ends.client, Address::File(_));
         let tracks = |what: fn(&Mode) -> bool| self.tracking.as_deref().is_some_and(what);
         let all = [
@@ -415,7 +428,7 @@ impl Session {
             (self.monitors, 'O'),
             (subscribed, 'P'),
             (self.multi.is_some(), 'x'),
-            (self.blocked, 'b'),
+            (self.blocked || is_paused, 'b'),
             (tracks(|_| true), 't'),
             (tracks(|mode| mode.is_broken), 'R'),
             (tracks(|mode| mode.broadcast), 'B'),
@@ -442,6 +455,7 @@ impl Session {
     pub fn line(&self, now_ms: u64, subscriptions: Counts, usage: Usage) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let queued = self.queued_bytes();
+        let overflow = usage.output.saturating_sub(REPLY_BLOCK_BYTES);
         format!(
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} watch={} qbuf={} \
              qbuf-free={} argv-mem=0 multi-mem={queued} rbs={} rbp={} obl={} oll={} omem={} tot-mem={} events={} cmd={} \
@@ -452,7 +466,7 @@ impl Session {
             text(&self.name),
             now_ms.saturating_sub(self.created_ms) / 1000,
             usage.idle.as_secs(),
-            self.flags(!subscriptions.is_empty()),
+            self.flags(!subscriptions.is_empty(), usage.is_paused),
             self.db,
             subscriptions.channels,
             subscriptions.patterns,
@@ -463,9 +477,9 @@ impl Session {
             usage.unread_free,
             usage.output_room,
             usage.output_room,
-            usage.output,
-            usage.held_replies,
-            usage.held,
+            usage.output - overflow,
+            usage.held_replies + overflow.div_ceil(REPLY_BLOCK_BYTES),
+            usage.held + overflow,
             self.bytes(usage),
             if usage.output > 0 { "rw" } else { "r" },
             self.last_command.to_ascii_lowercase(),

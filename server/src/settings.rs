@@ -12,7 +12,7 @@ use steadfast_core::settings::{self, Settings};
 use steadfast_replication::ports::Clock;
 
 use crate::client::{Client, ExecPlan, Place, Planned};
-use crate::config::Config;
+use crate::config::{Config, directives};
 use crate::resp::Protocol;
 use crate::shell::Shell;
 
@@ -37,11 +37,14 @@ pub(crate) fn asked(
         if pairs.iter().take(at).any(|[earlier, _]| earlier.eq_ignore_ascii_case(name)) {
             return Err(settings::refusal(&String::from_utf8_lossy(name), "duplicate parameter"));
         }
-        match Settings::default().set(name, value) {
+        let is_named = |alias: &str| alias.as_bytes().eq_ignore_ascii_case(name);
+        let directive = directives().find(|directive| directive.names().any(is_named));
+        let main_name = directive.map_or(*name, |directive| directive.name.as_bytes());
+        match Settings::default().set(main_name, value) {
             None => config.set(name, value)?,
             Some(outcome) => {
                 outcome?;
-                shared.extend([*name, *value]);
+                shared.extend([main_name, *value]);
             }
         }
     }

@@ -138,6 +138,7 @@ impl<C: Clock> Shell<C> {
         activity.rates.iter_mut().zip(counts).for_each(|(rate, count)| rate.look(count, now));
         activity.peak_bytes = activity.peak_bytes.max(self.machine.used_bytes());
         let synced = self.process.take_longest_sync();
+        self.figures.note_sync(synced);
         activity.note_event("aof-fsync-always", synced, now);
         let is_saving = self.snapshot.is_some() || status.is_saving();
         activity.saves.look(is_saving, status.last_save_ms(), now);

@@ -19,7 +19,7 @@ pub(crate) fn word(
     by_id: bool,
 ) -> Option<Vec<u8>> {
     Some(match word {
-        // Rough trimming takes whole nodes, which Redis fills by bytes as well.
+        // For `MINID ~`, Redis also looks at the deleted entries of a node.
         "~" if dice.is_judged => b"=".to_vec(),
         "~" | "=" | "$" => word.as_bytes().to_vec(),
         "id" | "last-id" | "lastid" | "max-deleted-id" | "start" | "end" | "*"

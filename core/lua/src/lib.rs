@@ -26,8 +26,14 @@ use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost};
 
 use crate::compiler::{Compiled, Compiler, Failed};
 use crate::context::Context;
+use crate::meter::OUT_OF_INSTRUCTIONS;
 use crate::sandbox::Kind;
 use crate::vm::{Lua, Root, State, Table, Thrown, Value};
+
+/// Begins with Redis's text for a library that takes too long to load.
+const LOAD_TIMEOUT: ReplyError = ReplyError::fixed(
+    "ERR FUNCTION LOAD timeout: it used up its budget of instructions (script-instructions-max); nothing was loaded",
+);
 
 /// The cost of creating and discarding a state, in instructions.
 const STATE_INSTRUCTIONS: u64 = 100;
@@ -123,7 +129,10 @@ impl ScriptEngine for Engine {
         let compile_cost = compiled.as_ref().map_or(0, |compiled| compiled.instructions);
         let outcome = self.execute(compiled, instructions_max, host, register_functions);
         self.last_instructions += compile_cost;
-        outcome.map_err(ScriptFailure::into_error)
+        outcome.map_err(|failure| match failure {
+            ScriptFailure::BudgetExceeded(error) if error == OUT_OF_INSTRUCTIONS => LOAD_TIMEOUT,
+            other => other.into_error(),
+        })
     }
 
     fn call(

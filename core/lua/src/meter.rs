@@ -19,7 +19,7 @@ const STEP_BYTES: usize = 32 << 10;
 /// While memory is plentiful, less garbage than this is not collected.
 const GARBAGE_BYTES_MIN: usize = 256 << 10;
 
-const OUT_OF_INSTRUCTIONS: ReplyError = ReplyError::fixed(
+pub(crate) const OUT_OF_INSTRUCTIONS: ReplyError = ReplyError::fixed(
     "ERR the script was stopped: it used up its budget of instructions (script-instructions-max); nothing that it wrote was kept",
 );
 

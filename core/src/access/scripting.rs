@@ -12,6 +12,7 @@ use crate::commands::{
 };
 use crate::error::{ReplyError, Result};
 use crate::keyspace::Start;
+use crate::min_replicas::{NO_REPLICAS, needs_replicas};
 use crate::reply::Reply;
 use crate::script::{Called, Script, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost};
 use crate::script_monitor::RunningScript;
@@ -115,6 +116,9 @@ impl Txn<'_> {
         if is_full && script.is_declared && !no_writes {
             return Err(self.keyspace.out_of_memory());
         }
+        if self.keyspace.lacks_replicas && script.is_declared && !no_writes {
+            return Err(NO_REPLICAS);
+        }
         // The script cache may have grown.
         self.keyspace.budget.leave(self.keyspace.budget.enter(), self.keyspace.held_bytes())?;
         let request = self.keyspace.begin_script();
@@ -134,6 +138,9 @@ impl Txn<'_> {
                 Err(error)
             }
         };
+        if let Err(error) | Ok(Reply::Error(error)) = &reply {
+            self.keyspace.telling.script.end_with_error(error);
+        }
         self.keyspace.end_script(request);
         reply
     }
@@ -254,17 +261,27 @@ impl<'a> Txn<'a> {
         if let Some(selected) = selected(argv) {
             let selected = self.permit_select(argv).and(selected);
             self.keyspace.telling.script.count_call(SELECT.name, selected.is_err());
-            let reply = selected.map_or_else(Reply::Error, |db| {
-                self.db = db;
-                Reply::Ok
-            });
+            let reply = match selected {
+                Ok(db) => {
+                    self.db = db;
+                    Reply::Ok
+                }
+                Err(error) => self.failed_call(error),
+            };
             return Ok(Called { reply, instructions: 0 });
         }
         let work = self.keyspace.work.mark();
         let outcome = self.call_command(argv);
         self.keyspace.budget.reserve(0)?; // a script cannot catch this error
-        let reply = outcome.unwrap_or_else(Reply::Error);
+        let reply = outcome.unwrap_or_else(|error| self.failed_call(error));
         Ok(Called { reply, instructions: self.keyspace.work.instructions_since(work) })
+    }
+
+    /// Counts the error of a script's call for `INFO errorstats`, and returns it as the call's reply.
+    #[cold]
+    fn failed_call(&mut self, error: ReplyError) -> Reply<'static> {
+        self.keyspace.telling.script.count_error(&error);
+        Reply::Error(error)
     }
 
     /// Checks that the running script may call a command of the core's table.
@@ -273,6 +290,9 @@ impl<'a> Txn<'a> {
             return Err(ReplyError::fixed(
                 "ERR Write commands are not allowed from read-only scripts.",
             ));
+        }
+        if self.keyspace.lacks_replicas && needs_replicas(spec) {
+            return Err(NO_REPLICAS);
         }
         // What has begun to write goes on: half of it would be worse than a little too much.
         let is_new = self.keyspace.mark() == self.script.start.mark;

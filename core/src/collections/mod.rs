@@ -26,7 +26,9 @@ pub(crate) use list::{End, Large as ListTree, List, element_term};
 pub(crate) use packed::{Packed, length_and_rest, put_length};
 pub(crate) use set::{Boxed as BoxedSet, Set, SetRef};
 pub(crate) use sorted::{Sorted, term as entry_term};
-pub(crate) use stream::{Consumer, DELIVERIES_MAX, Entry, Group, Id, Ledger, Pending, Stream};
+pub(crate) use stream::{
+    Consumer, DELIVERIES_MAX, Entry, Group, Id, Ledger, NodeLimits, Pending, Stream,
+};
 pub(crate) use timed::Timed;
 pub(crate) use tree::{Journal, Tree};
 pub(crate) use zset::{Large as ZsetTree, Zset, ZsetRef};

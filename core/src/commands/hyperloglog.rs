@@ -153,7 +153,7 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let mut is_changed = old.is_none();
     let mut bytes = old.unwrap_or_else(sketch::empty);
     for element in elements {
-        is_changed |= sketch::add(&mut bytes, element)?;
+        is_changed |= sketch::add(&mut bytes, element, tx.settings().hll_sparse_bytes_max())?;
     }
     if is_changed {
         sketch::mark_stale(&mut bytes);
@@ -225,7 +225,7 @@ fn pfmerge(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         sketch::make_dense(&mut bytes)?;
     }
     for (index, value) in registers.iter().enumerate().filter(|(_, value)| **value > 0) {
-        sketch::raise(&mut bytes, index, *value)?;
+        sketch::raise(&mut bytes, index, *value, tx.settings().hll_sparse_bytes_max())?;
     }
     sketch::mark_stale(&mut bytes);
     put(tx, key, &bytes);

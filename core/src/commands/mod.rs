@@ -402,7 +402,7 @@ pub const FAMILIES: &[Family] = &[
 ];
 
 /// Commands that a gateway answers itself. The core knows nothing of them but their names: a script that calls one is told
-/// that it may not, instead of that there is no such command. Scripts have their own SELECT, INFO, LASTSAVE and WAIT.
+/// that it may not, instead of that there is no such command. Scripts have their own SELECT, INFO, LASTSAVE, WAIT and WAITAOF.
 pub const GATEWAY_COMMANDS: &[&str] = &[
     "ACL",
     "ASKING",

@@ -1,5 +1,5 @@
-//! `INFO`, `LASTSAVE` and `WAIT` as scripts see them. A client gets these from its own node. A script runs on every replica, so it gets
-//! only values that are equal on all of them.
+//! `INFO`, `LASTSAVE`, `WAIT` and `WAITAOF` as scripts see them. A client gets these from its own node. A script runs on every replica,
+//! so it gets only values that are equal on all of them.
 
 use alloc::format;
 use alloc::string::String;
@@ -22,7 +22,7 @@ pub(crate) const SERVER_COMMAND_INSTRUCTIONS: u64 = 1000;
 /// A command with its group. Both are as in the server's table, so that the same ACL rules apply.
 type Entry = (Group, CommandSpec<ReadHandler>);
 
-static COMMANDS: [Entry; 3] = [
+static COMMANDS: [Entry; 4] = [
     (Group::Server, spec("INFO", Arity::AtLeast(1), Flags::DANGEROUS.and(Flags::STALE), info)),
     (
         Group::Server,
@@ -34,6 +34,7 @@ static COMMANDS: [Entry; 3] = [
         ),
     ),
     (Group::Generic, spec("WAIT", Arity::Exactly(3), Flags::BLOCKING, wait)),
+    (Group::Generic, spec("WAITAOF", Arity::Exactly(4), Flags::BLOCKING, waitaof)),
 ];
 
 const fn spec(
@@ -97,4 +98,12 @@ fn wait<'a>(_: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         Some(..0) => Err(ReplyError::fixed("ERR timeout is negative")),
         Some(_) => Ok(Reply::Int(0)),
     }
+}
+
+/// Like [`wait`]: a script learns of no disk that has its writes.
+fn waitaof<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
+    if !matches!(args.int()?, 0 | 1) {
+        return Err(ReplyError::fixed("ERR value is out of range, value must between 0 and 1"));
+    }
+    Ok(Reply::Array([Reply::Int(0), wait(view, args)?].into()))
 }

@@ -10,6 +10,34 @@ const END: u8 = 0xFF;
 /// Stands for a count that has no room.
 const COUNT_UNKNOWN: u16 = u16::MAX;
 
+/// The size of a listpack without entries.
+pub(crate) const EMPTY_BYTES: usize = HEADER_BYTES + 1;
+
+/// The bytes that [`Writer::put`] adds for a string.
+pub(crate) fn entry_bytes(string: &[u8]) -> usize {
+    if let Some(number) = parse_int(string) {
+        return int_entry_bytes(number);
+    }
+    let prefix = match string.len() {
+        0..64 => 1,
+        64..4096 => 2,
+        _ => 5,
+    };
+    prefix + string.len() + size_bytes(prefix + string.len()) as usize
+}
+
+/// The bytes that [`Writer::put`] adds for an integer.
+pub(crate) const fn int_entry_bytes(number: i64) -> usize {
+    match number {
+        0..=127 => 2,
+        -4096..=4095 => 3,
+        -0x8000..=0x7FFF => 4,
+        -0x80_0000..=0x7F_FFFF => 5,
+        -0x8000_0000..=0x7FFF_FFFF => 6,
+        _ => 10,
+    }
+}
+
 /// One that is being written.
 pub(super) struct Writer {
     bytes: Vec<u8>,

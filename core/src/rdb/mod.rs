@@ -6,7 +6,7 @@
 
 mod crc64;
 pub(crate) mod libraries;
-mod listpack;
+pub(crate) mod listpack;
 mod lzf;
 mod read;
 mod stream;
@@ -217,7 +217,11 @@ mod tests {
         for at in 1..=count {
             let (name, id) =
                 (if at % 7 == 0 { &b"rare"[..] } else { b"name" }, Id { ms: at / 3, seq: at });
-            stream.add(id, &[name, &word(at), b"n", b"-5"]);
+            stream.add(
+                id,
+                &[name, &word(at), b"n", b"-5"],
+                crate::collections::NodeLimits::DEFAULT,
+            );
         }
         stream.remove(Id { ms: 1, seq: 4 });
         let group = stream.ledger.add_group(b"group", Id { ms: 2, seq: 0 }, Some(5));

@@ -1,4 +1,4 @@
-//! Streams as Redis has them in its RDB files: listpacks of up to a hundred entries, the first of which says what fields most of them have;
+//! Streams as Redis has them in its RDB files: a listpack for each node, whose first entry says what fields most of them have;
 //! then ids and counts; then groups, with what is pending and with whom. To Redis before 8.8 that is always somebody: what consumers have
 //! given back is written as if one without a name had it since the beginning of time. Whoever claims it gets it at once there, too.
 
@@ -10,12 +10,9 @@ use super::read::Reader;
 use super::write::{put_bytes, put_length, put_string};
 use super::{kind, listpack};
 use crate::budget::Budget;
-use crate::collections::{Entry, Group, Id, Stream};
+use crate::collections::{Entry, Group, Id, NodeLimits, Stream};
 use crate::number::{int_bytes, parse_int};
 
-/// Entries and bytes of a listpack: `stream-node-max-entries` and `stream-node-max-bytes`.
-const NODE_ENTRIES_MAX: usize = 100;
-const NODE_BYTES_MAX: usize = 4096;
 /// A listpack stores shared field names once, but they are processed again for each entry. This limits the bytes processed, as a multiple
 /// of the listpack's size. A listpack of no more entries than this always passes.
 const NAME_EXPANSION_MAX: usize = 1024;
@@ -32,7 +29,7 @@ const RECORD_BYTES: usize = 64;
 // ---- from a stream to bytes ----------------------------------------------------------------------------------------
 
 pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
-    let (mut nodes, mut count, mut node, mut bytes) = (Vec::new(), 0, Vec::new(), 0);
+    let (mut nodes, mut count, mut node) = (Vec::new(), 0, Vec::new());
     let mut put_node = |node: &mut Vec<Entry<'_>>| {
         if let Some(first) = node.first() {
             put_bytes(&mut nodes, &raw(first.id));
@@ -41,14 +38,13 @@ pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
         }
         node.clear();
     };
+    let mut starts = stream.node_starts().peekable();
     for entry in stream.range(Id::MIN, Id::MAX) {
-        let size: usize = entry.fields().map(|(name, value)| name.len() + value.len()).sum();
-        if node.len() >= NODE_ENTRIES_MAX || bytes + size > NODE_BYTES_MAX {
+        if starts.next_if(|start| *start <= entry.id).is_some() || node.len() >= NAME_EXPANSION_MAX
+        {
             put_node(&mut node);
-            bytes = 0;
         }
         node.push(entry);
-        bytes += size;
     }
     put_node(&mut node);
     out.push(kind::STREAM_LISTPACKS_2);
@@ -182,6 +178,7 @@ fn add_packed(
     (number(word()?)? == 0).then_some(())?;
     let name_bytes: usize = names.iter().map(|name| name.len()).sum();
     let mut expansions_left = NAME_EXPANSION_MAX.saturating_mul(bytes.len()) / name_bytes.max(1);
+    let mut limits = NodeLimits::NEW_NODE;
     for _ in 0..count {
         let flags = number(word()?)?;
         let (ms, seq) = (number(word()?)? as u64, number(word()?)? as u64);
@@ -208,12 +205,13 @@ fn add_packed(
         (id > last && !words.is_empty()).then_some(())?;
         last = id;
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-        let before = stream.entries().bytes();
+        let stored = |stream: &Stream| stream.entries().bytes() + stream.ledger.records().bytes();
+        let before = stored(stream);
         budget
             .admits_briefly(2 * words.iter().map(|word| word.len()).sum::<usize>())
             .then_some(())?;
-        stream.append(id, &words);
-        budget.admits_element(stream.entries().bytes() - before, 1).then_some(())?;
+        stream.add(id, &words, core::mem::replace(&mut limits, NodeLimits::NONE));
+        budget.admits_element(stored(stream).saturating_sub(before), 1).then_some(())?;
     }
     entries.next()?.is_none().then_some(last)
 }

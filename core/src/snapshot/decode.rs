@@ -303,12 +303,13 @@ fn gateway_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<()
     let (incarnation, passed) = (body.u64()?, body.u64()?);
     let state = GatewayState { incarnation, passed };
     let (flags, room_bytes) = (body.number(1)?, body.u64()?);
+    let away_since = if flags & 2 == 0 { None } else { Some(UnixMillis(body.u64()?)) };
     let length = body.number(4)? as usize;
     let announced = core::str::from_utf8(body.take(length)?)
         .map_err(|_| SnapshotError::Damaged("an address that is no text"))?;
     let (announced, joined) = (String::from(announced), body.0.to_vec());
-    let (dropped, is_away) = (Dropped::of_flags(flags as u8), flags & 2 != 0);
-    let gateway = Gateway { state, announced, room_bytes, joined, dropped, is_away };
+    let dropped = Dropped::of_flags(flags as u8);
+    let gateway = Gateway { state, announced, room_bytes, joined, dropped, away_since };
     machine.gateways.insert(node, gateway);
     Ok(())
 }

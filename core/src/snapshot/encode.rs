@@ -258,6 +258,7 @@ fn front(machine: &StateMachine) -> Vec<u8> {
             put(body, &[*node, gateway.state.incarnation, gateway.state.passed]);
             body.push(gateway.flags());
             put(body, &[gateway.room_bytes]);
+            gateway.away_since.inspect(|since| put(body, &[since.0]));
             body.extend_from_slice(&(gateway.announced.len() as u32).to_le_bytes());
             body.extend_from_slice(gateway.announced.as_bytes());
             if !is_planted(Canary::SnapshotLacksParts) {

@@ -13,6 +13,7 @@ mod eviction;
 mod judge;
 mod laws;
 mod memory;
+mod min_replicas;
 mod no_ops;
 mod programs;
 mod pubsub;

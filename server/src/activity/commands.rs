@@ -163,17 +163,22 @@ impl Commands {
 
     /// An error was answered.
     pub(crate) fn note_error(&mut self, error: &ReplyError) {
-        self.errors_in_all += 1;
+        self.count_errors(error.text(), 1);
+    }
+
+    /// Counts `times` errors whose code is the first word of `text`.
+    pub(super) fn count_errors(&mut self, text: &[u8], times: u64) {
+        self.errors_in_all += times;
         // A script may say anything.
-        let code = error.text().split(|byte| *byte == b' ').next();
+        let code = text.split(|byte| *byte == b' ').next();
         let code = code.filter(|code| code.len() <= CODE_BYTES_MAX).unwrap_or(b"ERR");
         let code = String::from_utf8_lossy(code);
         if let Some(count) = self.errors.get_mut(&*code) {
-            *count += 1;
+            *count += times;
             return;
         }
         let code = if self.errors.len() < ERRORS_MAX { &*code } else { OTHER_ERRORS };
-        *self.errors.entry(code.to_owned()).or_default() += 1;
+        *self.errors.entry(code.to_owned()).or_default() += times;
     }
 
     pub(super) fn reset(&mut self) {

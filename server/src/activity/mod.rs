@@ -175,6 +175,7 @@ impl Activity {
         limits: OutputLimits,
     ) {
         report.counts().iter().for_each(|count| self.commands.count_script_calls(count));
+        report.errors().for_each(|(code, times)| self.commands.count_errors(code, times));
         self.show_called(report.calls(), now, limits);
         self.script_log.write(report, now);
     }

@@ -1,8 +1,11 @@
 //! The node-local commands of a transaction, which run after the state machine has applied the rest.
 
+use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
 
+use super::{Line, Place};
 use crate::refusal;
+use crate::resp::Protocol;
 
 /// An EXEC with commands that this node answers itself. They run only once the state machine has said that the transaction
 /// ran: a watched key that changed, or a refusal, must leave the connection and the node as they were.
@@ -23,18 +26,25 @@ pub(crate) enum Planned {
     Here(Vec<Vec<u8>>),
     /// Here, behind a part of it that went into the log and was not refused there.
     Behind(Vec<Vec<u8>>),
+    /// Nowhere: this error is its reply.
+    Refused(ReplyError),
 }
 
 impl ExecPlan {
     /// The memory of the commands that the plan holds.
     pub(super) fn memory_bytes(&self) -> usize {
         let arguments = self.calls.iter().flat_map(|call| match call {
-            Planned::Logged => &[][..],
+            Planned::Logged | Planned::Refused(_) => &[][..],
             Planned::Here(argv) | Planned::Behind(argv) => argv,
         });
         let arguments: usize =
             arguments.map(|argument| argument.len() + 2 * size_of::<Vec<u8>>()).sum();
         arguments + self.calls.len() * size_of::<Planned>()
+    }
+
+    /// For each queued command, whether it is refused.
+    pub(crate) fn refused(&self) -> Vec<bool> {
+        self.calls.iter().map(|call| matches!(call, Planned::Refused(_))).collect()
     }
 
     /// Runs the local commands by `run`, in order, and puts their replies between those of the state machine.
@@ -50,6 +60,7 @@ impl ExecPlan {
         };
         let replies = self.calls.into_iter().map(|call| match call {
             Planned::Logged => next(),
+            Planned::Refused(error) => Reply::Error(error),
             Planned::Here(argv) => run(&argv),
             Planned::Behind(argv) => match next() {
                 refused @ Reply::Error(_) => refused,
@@ -63,6 +74,19 @@ impl ExecPlan {
                 replies.extend(last);
                 Reply::Array(replies)
             }
+        }
+    }
+}
+
+impl Line {
+    /// Sets the protocol of the reply to the EXEC that is running, because a HELLO in the transaction may have changed it. That EXEC is the
+    /// client's last request: it stalls the connection.
+    pub(crate) fn answer_exec_in(&mut self, new: Protocol) {
+        let last = self.places.iter_mut().rfind(|place| matches!(place, Place::Batched { .. }));
+        if let Some(Place::Batched { protocol, .. }) = last
+            && *protocol != Protocol::Silent
+        {
+            *protocol = new;
         }
     }
 }

@@ -14,7 +14,7 @@ use steadfast_core::reply::Reply;
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::key_specs::{flag_names, key_specs};
-use super::{Found, LocalOutcome, NodeFacts, find};
+use super::{LocalOutcome, NodeFacts, find};
 use crate::session::Session;
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
@@ -143,8 +143,8 @@ fn facts<H>(group: Group, spec: &CommandSpec<H>, write: Option<bool>) -> Facts {
     ];
     let use_of_data = use_of_data(spec.name, group, spec.flags, write);
     let mut flags = match write {
-        Some(_) if use_of_data == Some(true) => vec!["write"],
-        Some(_) if use_of_data == Some(false) => vec!["readonly"],
+        _ if use_of_data == Some(true) => vec!["write"],
+        _ if use_of_data == Some(false) => vec!["readonly"],
         Some(_) if spec.flags.has(Flags::STALE) => vec!["loading"],
         Some(_) if group == Group::PubSub => vec!["loading", "stale"], // here they need the log
         Some(_) => Vec::new(),

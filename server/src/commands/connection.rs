@@ -32,7 +32,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "AUTH",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::FAST.and(Flags::NO_AUTH.and(Flags::STALE.and(Flags::NO_MULTI))),
+            flags: Flags::FAST.and(Flags::NO_AUTH.and(Flags::STALE)),
             handler: Plain(auth),
             docs: Docs {
                 summary: "Authenticates the connection.",
@@ -175,7 +175,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "HELLO",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::FAST.and(Flags::NO_AUTH.and(Flags::STALE.and(Flags::NO_MULTI))),
+            flags: Flags::FAST.and(Flags::NO_AUTH.and(Flags::STALE)),
             handler: Plain(hello),
             docs: Docs {
                 summary: "Handshakes with the server.",

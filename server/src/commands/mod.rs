@@ -107,7 +107,7 @@ pub trait NodeFacts {
     fn status(&self) -> &Status;
     /// Own id.
     fn node_id(&self) -> u64;
-    /// Clients of this node that wait for a key, or for disks.
+    /// Clients of this node that wait for a key, for disks, or for the end of a pause.
     fn blocked_count(&self) -> usize;
     /// Whether clients' commands are taken; before that they are answered `LOADING`.
     fn is_serving(&self) -> bool;

@@ -71,7 +71,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "REPLCONF",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE).and(Flags::NO_MULTI),
+            flags: Flags::ADMIN.and(Flags::STALE),
             handler: Plain(replconf),
             docs: Docs {
                 summary: "Says what SYNC is to send: `rdb-only 1` goes before it.",
@@ -87,8 +87,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: Flags::ADMIN.and(Flags::STALE),
             handler: Plain(replicaof),
             docs: Docs {
-                summary: "Is refused: the nodes of a cluster replicate by themselves.",
-                syntax: "host port",
+                summary: "Accepts NO ONE, which changes nothing. Following another server is refused.",
+                syntax: "host port | NO ONE",
                 since: "5.0.0",
                 complexity: "O(1)",
             },
@@ -113,8 +113,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: Flags::ADMIN.and(Flags::STALE),
             handler: Plain(replicaof),
             docs: Docs {
-                summary: "Is refused, as REPLICAOF is.",
-                syntax: "host port",
+                summary: "An older name of REPLICAOF.",
+                syntax: "host port | NO ONE",
                 since: "1.0.0",
                 complexity: "O(1)",
             },
@@ -197,8 +197,10 @@ fn replconf(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loc
     LocalOutcome::Reply(Reply::Ok)
 }
 
-fn replicaof(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    Err(refusal::NO_REPLICAOF).into()
+/// Every node takes writes already, so `NO ONE` has nothing to change, as on a Redis master.
+fn replicaof(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+    let is_no_one = matches!(argv, [_, host, port] if host.eq_ignore_ascii_case(b"NO") && port.eq_ignore_ascii_case(b"ONE"));
+    if is_no_one { Ok(Reply::Ok) } else { Err(refusal::NO_REPLICAOF) }.into()
 }
 
 /// At its port a sentinel says that it is one. Otherwise the offset is the applied index.

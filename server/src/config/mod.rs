@@ -526,12 +526,13 @@ impl Config {
         let fits =
             |name: &str| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes()));
         let of_each = |directive: &'static Directive| {
-            let value = directive.show(self);
+            let replicated = || shared.all().find(|(name, _)| *name == directive.name);
+            let value = directive.show(self).or_else(|| Some(replicated()?.1));
             value
                 .into_iter()
                 .flat_map(|value| directive.names().map(move |name| (name, value.clone())))
         };
-        let all = directives().flat_map(of_each).chain(shared.all());
+        let all = directives().flat_map(of_each);
         let mut found: Vec<_> = all.filter(|(name, _)| fits(name)).collect();
         found.sort_unstable();
         found

@@ -509,6 +509,39 @@ pub(super) const TABLE: &[Directive] = &[
         "instructions after which a script is stopped and undone, at the same one on every node",
         Effect::Shared,
     ),
+    Directive {
+        name: "min-replicas-to-write",
+        others: &["min-slaves-to-write"],
+        form: Form::Number(0, i32::MAX as i64),
+        about: "nodes besides the leader that must be reachable, or writes get NOREPLICAS; 0 for no check. A single node has none. A write \
+                needs a quorum whatever this says",
+        effect: Effect::Shared,
+    },
+    Directive {
+        name: "min-replicas-max-lag",
+        others: &["min-slaves-max-lag"],
+        form: Form::Number(0, i32::MAX as i64),
+        about: "seconds for which an unreachable node still counts for `min-replicas-to-write`; 0 for no check",
+        effect: Effect::Shared,
+    },
+    directive(
+        "stream-node-max-entries",
+        Form::Number(0, i64::MAX),
+        "entries in one node of a stream; 0 for no limit. Approximate trimming (`~`) removes whole nodes",
+        Effect::Shared,
+    ),
+    directive(
+        "stream-node-max-bytes",
+        Form::Memory(0, i64::MAX as u64),
+        "bytes in one node of a stream, counted as Redis stores it; 0 for no limit",
+        Effect::Shared,
+    ),
+    directive(
+        "hll-sparse-max-bytes",
+        Form::Memory(0, i64::MAX as u64),
+        "size above which a HyperLogLog changes from the sparse to the dense encoding",
+        Effect::Shared,
+    ),
 ];
 
 /// Sets a field to a value whose form was looked at.

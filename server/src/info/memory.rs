@@ -37,11 +37,13 @@ pub(crate) struct Memory {
 impl Memory {
     pub(crate) fn of(node: &dyn NodeFacts, session: Option<&Session>, usage: &Usage) -> Self {
         let machine = node.machine();
-        let (used, holdings) = (machine.used_bytes(), machine.holdings());
+        let (counted, holdings) = (machine.used_bytes(), machine.holdings());
+        // Tools compare with `used_memory` and divide by it, so it is at least the size of an empty state.
+        let used = counted.max(size_of_val(machine) as u64);
         Self {
             used,
             peak: node.activity().peak_bytes.max(used),
-            overhead: holdings.overhead_bytes,
+            overhead: holdings.overhead_bytes + (used - counted),
             keys: holdings.keys,
             scripts: holdings.script_bytes,
             libraries: holdings.library_bytes,

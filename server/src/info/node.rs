@@ -68,6 +68,9 @@ pub(super) fn clients(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) 
 pub(super) fn replication(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("role", "master");
     out.put("connected_slaves", 0);
+    if let Some(count) = node.machine().good_replicas() {
+        out.put("min_slaves_good_slaves", count);
+    }
     out.put("master_failover_state", "no-failover");
     out.put("master_replid", format!("{:040x}", node.machine().cluster_id()));
     out.put("master_replid2", "0".repeat(40));

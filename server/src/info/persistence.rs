@@ -58,7 +58,7 @@ pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("aof_pending_rewrite", 0);
     out.put("aof_buffer_length", 0);
     out.put("aof_pending_bio_fsync", 0);
-    out.put("aof_delayed_fsync", 0);
+    out.put("aof_delayed_fsync", node.figures().delayed_syncs);
     out.put("log_bytes", status.log_bytes());
     out.put("snapshot_index", status.snapshot_index());
     out.put("snapshot_step_usec_max", node.figures().snapshot_step_max.as_micros() as u64);

@@ -84,7 +84,7 @@ fn slots_and_keys() {
     ] {
         assert_eq!(client.refused(words), text);
     }
-    for words in [&["REPLICAOF", "NO", "ONE"][..], &["SLAVEOF", "a", "1"], &["FAILOVER"]] {
+    for words in [&["REPLICAOF", "a", "1"][..], &["SLAVEOF", "a", "1"], &["FAILOVER"]] {
         let text = client.refused(words);
         assert!(text.contains("changes nothing"), "{text}");
     }

@@ -1,7 +1,7 @@
 //! What a stream keeps beside its entries, as short records in one tree, told apart by their first byte:
 //!
 //! ```text
-//! 0 · last id · last id that was deleted · entries ever added · next number · bytes of all names
+//! 0 · last id · last id that was deleted · entries ever added · next number · bytes of all names · last node, if any
 //! 1 · number · names of fields, which entries refer to
 //! 7 · hash of such names · their number
 //! 2 · name of a group · its number · last id delivered · entries read, plus one, or 0 if nobody knows
@@ -10,6 +10,7 @@
 //! 5 · group · id of an entry that is pending · its consumer, or 0 · when it was delivered · how often · turn
 //! 6 · group · consumer · id of an entry that is pending with it
 //! 8 · group · when an entry was delivered, plus one, or 0 if nobody has it · turn · its id
+//! 9 · a node before the last one (`nodes.rs`)
 //! ```
 //! What was delivered in one millisecond is in the order in which that was done, and so is what consumers have given back: a turn ends
 //! where an id is not above the one before it.
@@ -19,10 +20,10 @@
 use alloc::vec::Vec;
 
 use super::id::{Id, ordered, put_ordered};
+use super::nodes::Node;
 use crate::collections::packed::Packed;
 use crate::collections::sorted::Sorted;
 use crate::collections::tree::Tree;
-use crate::xxh3::xxh3_64;
 
 const HEAD: u8 = 0;
 const NAMES: u8 = 1;
@@ -34,6 +35,7 @@ const OWNED: u8 = 6;
 /// By the hash of their names.
 const NAMES_NUMBER: u8 = 7;
 const DELIVERED: u8 = 8;
+const FULL_NODE: u8 = 9;
 /// Names of fields may take so many bytes, and the eighth part of what the entries take. Entries with other names have these with them.
 const NAMES_BYTES: usize = 4096;
 const ENTRIES_PER_NAMES: usize = 8;
@@ -57,6 +59,8 @@ pub(crate) struct Head {
     pub(crate) added: u64,
     next: u64,
     names_bytes: u64,
+    /// The node of the last entry.
+    pub(super) node: Option<Node>,
 }
 
 /// Consumers who share a stream's entries.
@@ -163,7 +167,8 @@ fn take_head(mut bytes: &[u8]) -> Option<Head> {
     let rest = &mut bytes;
     let (last, deleted) = (Id::take(rest)?, Id::take(rest)?);
     let (added, next, names_bytes) = (ordered(rest)?, ordered(rest)?, ordered(rest)?);
-    Some(Head { last, deleted, added, next, names_bytes })
+    let node = if rest.is_empty() { None } else { Some(Node::take(rest)?) };
+    Some(Head { last, deleted, added, next, names_bytes, node })
 }
 
 fn take_group(rest: &mut &[u8]) -> Option<Group> {
@@ -221,6 +226,7 @@ fn is_record(record: &[u8]) -> bool {
         }
         NAMES_NUMBER => ordered(bytes).and_then(|_| ordered(bytes)).map(drop),
         DELIVERED => ordered(bytes).and_then(|_| take_delivered(bytes)).map(drop),
+        FULL_NODE => Node::take(bytes).map(drop),
         _ => None,
     };
     read.is_some() && rest.is_empty()
@@ -331,8 +337,12 @@ impl Ledger {
     pub(super) fn set_head(&mut self, head: Head) {
         let mut record = key_of_id(HEAD, &[], head.last);
         head.deleted.put(&mut record);
+        for number in [head.added, head.next, head.names_bytes] {
+            put_ordered(&mut record, number);
+        }
+        head.node.inspect(|node| node.put(&mut record));
         let is_new = self.head_record().is_none();
-        self.put_at(0, is_new, record, &[head.added, head.next, head.names_bytes], &[]);
+        self.put_at(0, is_new, record, &[], &[]);
     }
 
     fn next_number(&mut self) -> u64 {
@@ -347,8 +357,13 @@ impl Ledger {
     }
 
     /// The number by which an entry can refer to these names, if there is room for them beside entries of so many bytes.
-    pub(super) fn number_of_names(&mut self, names: &Packed, entry_bytes: usize) -> Option<u64> {
-        let by_hash = key(NAMES_NUMBER, &[xxh3_64(names.bytes())]);
+    pub(super) fn number_of_names(
+        &mut self,
+        names: &Packed,
+        hash: u64,
+        entry_bytes: usize,
+    ) -> Option<u64> {
+        let by_hash = key(NAMES_NUMBER, &[hash]);
         if let Some(mut record) = self.get(&by_hash) {
             let number = ordered(&mut record)?;
             return (self.names(number)? == names.bytes()).then_some(number);
@@ -373,6 +388,37 @@ impl Ledger {
         let head = self.head();
         if head.names_bytes > 0 {
             self.set_head(Head { names_bytes: 0, ..head });
+        }
+    }
+
+    // ---- nodes before the last one -----------------------------------------------------------------------------
+
+    pub(super) fn add_full_node(&mut self, node: &Node) {
+        let mut record = key(FULL_NODE, &[]);
+        node.put(&mut record);
+        self.put(record, &[], &[]);
+    }
+
+    pub(super) fn full_node_count(&self) -> usize {
+        self.count(&[FULL_NODE])
+    }
+
+    pub(super) fn full_nodes(&self) -> impl Iterator<Item = Node> {
+        self.all(key(FULL_NODE, &[]), &[FULL_NODE]).map_while(|mut record| Node::take(&mut record))
+    }
+
+    /// The last node that starts at `id` or before it.
+    pub(super) fn full_node_of(&self, id: Id) -> Option<Node> {
+        let rank = self.behind(&key_of_id(FULL_NODE, &[], id)).checked_sub(1)?;
+        Node::take(&mut self.records().get(rank)?.strip_prefix(&[FULL_NODE])?)
+    }
+
+    /// Removes the nodes that start at ids from `first` to `last`, inclusive.
+    pub(super) fn remove_full_nodes(&mut self, first: Id, last: Id) {
+        let from = self.0.place(&key_of_id(FULL_NODE, &[], first)).0;
+        let to = self.behind(&key_of_id(FULL_NODE, &[], last));
+        if from < to {
+            self.0.remove_range(from, to, &mut |_| {});
         }
     }
 

@@ -6,6 +6,7 @@
 mod entry;
 mod id;
 mod ledger;
+mod nodes;
 mod progress;
 
 use alloc::vec::Vec;
@@ -14,10 +15,12 @@ pub(crate) use entry::Entry;
 use entry::{entry_bytes, is_entry};
 pub(crate) use id::Id;
 pub(crate) use ledger::{Consumer, DELIVERIES_MAX, Group, Head, Ledger, Pending};
+pub(crate) use nodes::NodeLimits;
 
 use super::packed::Packed;
 use super::sorted::Sorted;
 use super::tree::Tree;
+use crate::xxh3::xxh3_64;
 
 /// See the file's head.
 #[derive(Clone, Debug, Default)]
@@ -120,18 +123,15 @@ impl Stream {
         self.range_back(Id::MIN, Id::MAX).next()
     }
 
-    /// Puts an entry behind all others, and leaves what the stream knows of them to the caller. Names and values come in turns.
-    pub(crate) fn append(&mut self, id: Id, words: &[&[u8]]) {
+    /// Adds an entry behind all others. Names and values come in turns.
+    pub(crate) fn add(&mut self, id: Id, words: &[&[u8]], limits: NodeLimits) {
         let names = Packed::of(words.iter().step_by(2).copied());
-        let names = self.ledger.number_of_names(&names, self.entries().bytes());
+        let hash = xxh3_64(names.bytes());
+        let names = self.ledger.number_of_names(&names, hash, self.entries().bytes());
         self.entries.append(&entry_bytes(id, names, words));
-    }
-
-    /// Adds an entry behind all others.
-    pub(crate) fn add(&mut self, id: Id, words: &[&[u8]]) {
-        self.append(id, words);
         let mut head = self.head();
         (head.last, head.added) = (id, head.added.saturating_add(1));
+        head.node = Some(self.ledger.extend_node(head.node, (id, words, hash as u32), limits));
         self.set_head(head);
     }
 
@@ -139,6 +139,7 @@ impl Stream {
     pub(crate) fn remove(&mut self, id: Id) -> bool {
         let Some((rank, _)) = self.entries.find(&beginning(id)) else { return false };
         self.entries.remove(rank);
+        self.drop_node_if_empty(id);
         self.settle();
         true
     }
@@ -157,6 +158,7 @@ impl Stream {
     /// Removes the first entries.
     pub(crate) fn trim(&mut self, count: usize) {
         self.entries.remove_range(0, count, &mut |_| {});
+        self.drop_trimmed_nodes();
         self.settle();
     }
 
@@ -209,7 +211,7 @@ mod tests {
                     let name = name.repeat(if round % 41 == 0 { 3000 } else { 1 });
                     let value = alloc::format!("{}", rng.below(900) as i64 - 300);
                     let words = [name.as_bytes(), value.as_bytes(), b"text", b""];
-                    stream.add(id, &words);
+                    stream.add(id, &words, NodeLimits::DEFAULT);
                     model.insert(id, words.map(<[u8]>::to_vec).into());
                 }
             }

@@ -16,8 +16,6 @@ use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::reply::Reply;
 
-/// Entries in a node of Redis's, which counts them.
-const NODE_ENTRIES: usize = 100;
 /// What FULL shows of each list if it is not told.
 const SHOWN: usize = 10;
 /// Bytes of a reply that describes a group or a consumer.
@@ -182,7 +180,7 @@ fn stream<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         _ => return Err(wrong()),
     };
     let (head, first) = (stream.head(), stream.first());
-    let nodes = stream.len().div_ceil(NODE_ENTRIES) as i64;
+    let nodes = stream.node_count() as i64;
     let mut about = fields([
         ("length", Reply::Int(stream.len() as i64)),
         ("radix-tree-keys", Reply::Int(nodes)),

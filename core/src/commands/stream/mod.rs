@@ -192,7 +192,8 @@ fn all_shown<'a>(entries: impl Iterator<Item = Entry<'a>>, budget: &Budget) -> V
 
 fn xadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let (options, asked) = Options::of_add(&mut args)?;
+    let nodes = tx.settings().stream_node_limits();
+    let (options, asked) = Options::of_add(&mut args, nodes)?;
     let words = args.rest();
     let Some(asked) = asked.filter(|_| !words.is_empty() && words.len().is_multiple_of(2)) else {
         return Err(wrong_arity("xadd"));
@@ -214,7 +215,7 @@ fn xadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     ))?;
     let groups = options.groups(&tx.view(), stream, Some(id))?;
     let trimmed = tx.edit::<Stream, _>(key, "xadd", |stream| {
-        stream.add(id, words);
+        stream.add(id, words, nodes);
         (options.trim(stream, &groups), true)
     })?;
     if trimmed > 0 {
@@ -329,7 +330,7 @@ fn xsetid(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 fn xtrim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let options = Options::of_trim(&mut args)?;
+    let options = Options::of_trim(&mut args, tx.settings().stream_node_limits())?;
     let Some(stream) = tx.get::<Stream>(key)? else { return Ok(Reply::Int(0)) };
     let groups = options.groups(&tx.view(), Some(stream), None)?;
     let trimmed = tx.edit::<Stream, _>(key, "xtrim", |stream| {

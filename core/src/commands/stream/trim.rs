@@ -5,16 +5,17 @@ use super::{Id, id};
 use alloc::vec::Vec;
 
 use crate::access::View;
-use crate::collections::{Group, Stream};
+use crate::collections::{Group, NodeLimits, Stream};
 use crate::commands::args::Args;
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::stamp::UnixMillis;
 
-/// Rough trimming takes so many entries at once, or none: as many as Redis has in a node (`stream-node-max-entries`).
-const AT_ONCE: usize = 100;
-/// What rough trimming takes at the most, if there is no LIMIT.
-const ROUGHLY_MAX: usize = 100 * AT_ONCE;
+/// Without LIMIT, approximate trimming removes at most the entries of this many full nodes.
+const DEFAULT_LIMIT_NODES: u64 = 100;
+/// The default LIMIT if the entries of a node are not limited, and its upper bound otherwise.
+const DEFAULT_LIMIT_ENTRIES: u64 = 10_000;
+const DEFAULT_LIMIT_ENTRIES_MAX: u64 = 1_000_000;
 
 /// So many entries that have to stay are passed over at the most.
 const PASSED_OVER_MAX: usize = 10_000;
@@ -72,11 +73,14 @@ impl AskedId {
 
 impl Options {
     /// Those of XADD, and the id behind them.
-    pub(super) fn of_add(args: &mut Args<'_>) -> Result<(Self, Option<AskedId>)> {
+    pub(super) fn of_add(
+        args: &mut Args<'_>,
+        nodes: NodeLimits,
+    ) -> Result<(Self, Option<AskedId>)> {
         let mut options = Self::default();
         while args.has_more() {
             if args.eat("*") {
-                return options.checked().map(|options| (options, Some(AskedId::Next)));
+                return options.checked(nodes).map(|options| (options, Some(AskedId::Next)));
             }
             if options.eat(args)? {
                 continue;
@@ -89,12 +93,12 @@ impl Options {
                 continue;
             }
             let asked = AskedId::parse(args.bytes()?)?;
-            return options.checked().map(|options| (options, Some(asked)));
+            return options.checked(nodes).map(|options| (options, Some(asked)));
         }
-        options.checked().map(|options| (options, None))
+        options.checked(nodes).map(|options| (options, None))
     }
 
-    pub(super) fn of_trim(args: &mut Args<'_>) -> Result<Self> {
+    pub(super) fn of_trim(args: &mut Args<'_>, nodes: NodeLimits) -> Result<Self> {
         let mut options = Self::default();
         while args.has_more() {
             if !options.eat(args)? && !options.eat_references(args) {
@@ -107,7 +111,7 @@ impl Options {
                 "ERR syntax error, XTRIM must be called with a trimming strategy",
             ));
         }
-        options.checked()
+        options.checked(nodes)
     }
 
     /// Takes the word that says what entries are deleted with, which may come once.
@@ -153,7 +157,8 @@ impl Options {
         Ok(has_limit)
     }
 
-    fn checked(self) -> Result<Self> {
+    /// Rejects contradictory options, and supplies the default LIMIT.
+    fn checked(self, nodes: NodeLimits) -> Result<Self> {
         if self.threshold.is_none() && self.limit.is_some_and(|limit| limit > 0) {
             return Err(ReplyError::fixed(
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
@@ -164,7 +169,11 @@ impl Options {
                 "ERR syntax error, LIMIT cannot be used without the special ~ option",
             ));
         }
-        Ok(self)
+        let default = match nodes.entries.saturating_mul(DEFAULT_LIMIT_NODES) {
+            0 => DEFAULT_LIMIT_ENTRIES,
+            entries => entries.min(DEFAULT_LIMIT_ENTRIES_MAX),
+        };
+        Ok(Self { limit: self.limit.or(self.is_rough.then_some(default as usize)), ..self })
     }
 
     /// Returns the consumer groups that [`Self::trim`] needs after the entry `added`, if any, was appended to `stream`.
@@ -192,7 +201,7 @@ impl Options {
         references.groups(view, stream, count + skipped)
     }
 
-    /// The number of entries to trim after the entry `added`, if any, was appended to `stream`.
+    /// The most entries to trim after the entry `added`, if any, was appended to `stream`. Approximate trimming may remove fewer.
     fn surplus(&self, stream: &Stream, added: Option<Id>) -> usize {
         let length = stream.len() + usize::from(added.is_some());
         let beyond = match self.threshold {
@@ -202,12 +211,13 @@ impl Options {
                 stream.rank(id) + usize::from(added.is_some_and(|added| added < id))
             }
         };
-        if self.is_rough { self.roughly(beyond, length) } else { beyond }
+        self.limit.filter(|limit| *limit > 0).map_or(beyond, |limit| beyond.min(limit))
     }
 
     /// Takes out what is too much; answers how many entries that was.
     pub(super) fn trim(&self, stream: &mut Stream, groups: &[Group]) -> usize {
         let count = self.surplus(stream, None);
+        let count = if self.is_rough { stream.entries_in_whole_nodes(count) } else { count };
         let references = self.references.unwrap_or_default();
         if references != References::Stay {
             return self.trim_each(stream, groups, count, references);
@@ -236,15 +246,5 @@ impl Options {
         let gone =
             ids.into_iter().filter(|id| references.delete(stream, groups, *id) == Deleted::Yes);
         gone.take(count).count()
-    }
-
-    /// As Redis does it, which takes whole nodes; the last one may have fewer entries.
-    fn roughly(&self, beyond: usize, length: usize) -> usize {
-        let whole = if beyond == length { length } else { beyond - beyond % AT_ONCE };
-        match self.limit.unwrap_or(ROUGHLY_MAX) {
-            0 => whole,
-            limit if whole <= limit => whole,
-            limit => limit - limit % AT_ONCE,
-        }
     }
 }
