@@ -233,13 +233,14 @@ fn redis_describes_its_commands_so() {
     assert_eq!(file.lines().count(), lines.len());
 }
 
-/// The page of commands has a word about each that Redis has: what it does here, or why it is not there.
+/// Each command of Redis is on the page of commands, or is listed as missing on the page of differences.
 #[test]
 #[ignore = "needs a real Redis"]
 fn the_page_leaves_no_command_out() {
     let mut redis = Redis::start();
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
-    let page = fs::read_to_string(path).expect("it is part of the repository");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let read = |name| fs::read_to_string(docs.join(name)).expect("it is part of the repository");
+    let page = read("commands.md") + &read("differences-from-redis.md");
     let first = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
     let said: BTreeSet<String> =
         first.flat_map(|names| names.split(", ")).map(str::to_ascii_lowercase).collect();

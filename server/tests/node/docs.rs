@@ -1,4 +1,4 @@
-//! docs/commands.md is made from the two command tables and the differences below, docs/configuration.md from the table of settings; a page
+//! docs/commands.md is made from the two command tables and the notes below, docs/configuration.md from the table of settings; a page
 //! that says something else fails here. `UPDATE_GOLDENFILES=1 cargo test --test node docs::` regenerates them.
 
 use std::fmt::Write;
@@ -22,248 +22,33 @@ A **write** goes through the log and is applied on every node. **Node** commands
 asked, never enter the log and can't be called from scripts, but for SELECT.
 
 All times are log time, which follows the leader's wall clock at a bounded rate. Reads and writes can also answer
-`CLUSTERDOWN`, `TRYAGAIN`, `LOADING` or `UNKNOWN`: see [consistency.md](consistency.md). Commands of Redis 7.4 that are not there, and why,
-are at the end; they answer `ERR unknown command` or `ERR unknown subcommand`.
+`CLUSTERDOWN`, `TRYAGAIN`, `LOADING` or `UNKNOWN`: see [consistency.md](consistency.md).
+[differences-from-redis.md](differences-from-redis.md) lists how commands differ from Redis 7.4, and which are missing.
 ";
 
-/// Commands of Redis 7.4 that are not there, and why. `core/tests/machine/differential.rs` has Redis tell whether one is missing.
-const NOT_THERE: &[(&[&str], &str)] = &[
-    (
-        &[
-            "CLUSTER ADDSLOTS",
-            "CLUSTER ADDSLOTSRANGE",
-            "CLUSTER DELSLOTS",
-            "CLUSTER DELSLOTSRANGE",
-            "CLUSTER FLUSHSLOTS",
-            "CLUSTER SETSLOT",
-        ],
-        "every node serves all slots, always",
-    ),
-    (
-        &[
-            "CLUSTER BUMPEPOCH",
-            "CLUSTER FAILOVER",
-            "CLUSTER FORGET",
-            "CLUSTER MEET",
-            "CLUSTER REPLICATE",
-            "CLUSTER RESET",
-            "CLUSTER SET-CONFIG-EPOCH",
-        ],
-        "nodes join, leave and lead by `steadfast cluster` or `RAFT`, which a quorum has to agree to",
-    ),
-    (
-        &[
-            "CLUSTER COUNT-FAILURE-REPORTS",
-            "CLUSTER LINKS",
-            "CLUSTER MYSHARDID",
-            "CLUSTER REPLICAS",
-            "CLUSTER SAVECONFIG",
-            "CLUSTER SLAVES",
-        ],
-        "are about the bus between Redis's nodes; `CLUSTER SHARDS` and `INFO raft` tell of these",
-    ),
-    (
-        &["MIGRATE"],
-        "would take keys off this server without its log; `DUMP` and `RESTORE`, or `steadfast export`, copy them",
-    ),
-    (
-        &["MODULE LOAD", "MODULE LOADEX", "MODULE UNLOAD"],
-        "foreign code could differ from node to node; there are functions",
-    ),
-    (&["RESTORE-ASKING"], "is said by Redis's nodes to each other while slots move"),
-];
-
-/// How a command differs from Redis 7.4, beyond what the page says of all of them.
-const DIFFERENCES: &[(&str, &str)] = &[
+/// Notes on commands and options that are not from Redis 7.4.
+const NOTES: &[(&str, &str)] = &[
     ("CL.THROTTLE", "is of the module redis-cell"),
     (
         "CLIENT|CONSISTENCY",
         "is of this server: STALE reads see what the asked node has applied, and ask nobody; RESET goes back to LINEARIZABLE",
     ),
-    ("CLIENT|HELP", "of this server's subcommands"),
-    (
-        "CLIENT|ID",
-        "ids are told apart in the whole cluster: those of node 1 begin with 1, those of others are larger",
-    ),
-    ("CLIENT|INFO", "`fd` and `argv-mem` are 0"),
-    ("CLIENT|LIST", "lists the clients of this node"),
-    ("CLIENT|KILL", "ends connections to this node"),
-    ("CLIENT|NO-TOUCH", "there is no access time to touch: it has no effect"),
-    (
-        "CLIENT|PAUSE",
-        "holds up the clients of this node: those of others go on, and keys expire; to stop a cluster say it to each node. WRITE holds \
-         back what goes through the log, but for subscriptions; CLIENT UNPAUSE is never held up",
-    ),
-    ("CLIENT|REPLY", "not inside MULTI"),
-    (
-        "CLIENT|TRACKING",
-        "not inside MULTI; REDIRECT to a connection of the same node only; SWAPDB makes all keys old, too (consistency.md)",
-    ),
-    ("CLUSTER|COUNTKEYSINSLOT", "counts what the asked node has applied, in database 0"),
-    ("CLUSTER|GETKEYSINSLOT", "tells what the asked node has applied, in database 0"),
-    ("COMMAND|DOCS", "arguments are words of the syntax, without types"),
-    (
-        "COMMAND|INFO",
-        "has no tips; key specifications say of all that writes that it reads and updates",
-    ),
-    (
-        "CONFIG|GET",
-        "knows the parameters of this server only; of those that all nodes share it tells what the asked node has applied",
-    ),
-    ("CONFIG|RESETSTAT", "resets the counters of this node only"),
-    (
-        "CONFIG|SET",
-        "`notify-keyspace-events` and `script-instructions-max` are part of the state: they go through the log, hold on all nodes, and \
-         survive restarts; anything else changes this node only, until it ends",
-    ),
     ("DELIFEQ", "is of Valkey 9.0"),
-    ("EVAL", SCRIPTS),
-    ("EVALSHA", SCRIPTS),
-    ("EVALSHA_RO", RO_SCRIPTS),
-    ("EVAL_RO", RO_SCRIPTS),
-    ("FCALL", FUNCTIONS),
-    ("FCALL_RO", FUNCTIONS),
-    ("FUNCTION|DUMP", "compresses nothing"),
-    ("FUNCTION|FLUSH", "SYNC and ASYNC are the same"),
-    (
-        "FUNCTION|KILL",
-        "stops only a read-only function that runs on this node outside the log; answers UNKILLABLE for any other, even before its first write",
-    ),
-    ("FUNCTION|LIST", "libraries come in the order of their names"),
-    (
-        "FUNCTION|LOAD",
-        "is stopped by a tenth of a script's budget of instructions, instead of after 500 ms; libraries take 64 MiB at most; two functions \
-         of one library whose names differ by case alone are refused",
-    ),
-    ("FUNCTION|RESTORE", "has the budget of FUNCTION LOAD for all libraries together"),
-    ("SCRIPT|DEBUG", "there is no debugger: YES and SYNC are refused"),
-    (
-        "SCRIPT|KILL",
-        "stops only a read-only script that runs on this node outside the log; answers UNKILLABLE for any other, even before its first write",
-    ),
-    ("BGREWRITEAOF", "is BGSAVE: the log is cut short behind each snapshot"),
-    (
-        "BGSAVE",
-        "never needed for durability: the log holds what was acknowledged; saves this node only",
-    ),
     ("FENCE", "is of this server (locks.md)"),
     ("FENCED", "is of this server (locks.md)"),
-    ("FLUSHALL", "SYNC and ASYNC are the same"),
-    ("FLUSHDB", "SYNC and ASYNC are the same"),
-    ("HELLO", "not inside MULTI"),
-    ("AUTH", "not inside MULTI"),
-    ("HRANDFIELD", REPEATED),
-    ("HSCAN", "a large hash is in another order, which is the same on every node"),
-    ("INFO", "is of this node; has a section and fields of this server (watching.md)"),
-    ("DEBUG", "is refused, whatever is set"),
-    ("LATENCY|DOCTOR", EVENTS),
-    ("LATENCY|GRAPH", EVENTS),
-    ("LATENCY|HISTORY", EVENTS),
-    ("LATENCY|LATEST", EVENTS),
-    ("LOLWUT", "tells the version only"),
-    ("MEMORY|MALLOC-STATS", "tells nothing, as Redis with the C library's allocator"),
-    (
-        "MEMORY|USAGE",
-        "tells what the state counts for the key, which is the same on every node; nothing is sampled",
-    ),
-    (
-        "MONITOR",
-        "shows the commands of this node's clients; said again it answers OK (watching.md)",
-    ),
-    ("SLOWLOG|GET", "is of this node's clients; what scripts call is not in it by itself"),
-    ("KEYS", "in another order"),
-    (
-        "OBJECT|ENCODING",
-        "has the names of Redis 7.4; that of a string follows from its bytes alone, also after APPEND and SETRANGE",
-    ),
-    ("OBJECT|FREQ", USES),
-    ("OBJECT|IDLETIME", USES),
-    ("OBJECT|REFCOUNT", "is 1"),
-    ("PING", "inside MULTI it answers a subscriber as everybody"),
-    ("PSUBSCRIBE", SUBSCRIPTIONS),
-    ("PUBLISH", "counts the receivers in the whole cluster"),
-    ("PUBSUB|CHANNELS", WHOLE_CLUSTER),
-    ("PUBSUB|NUMPAT", WHOLE_CLUSTER),
-    ("PUBSUB|NUMSUB", WHOLE_CLUSTER),
-    ("PUBSUB|SHARDCHANNELS", WHOLE_CLUSTER),
-    ("PUBSUB|SHARDNUMSUB", WHOLE_CLUSTER),
-    ("SPUBLISH", "as PUBLISH; every node serves every shard channel"),
-    ("SSUBSCRIBE", "every node serves every shard channel"),
-    ("SUBSCRIBE", SUBSCRIPTIONS),
-    ("SCAN", "in another order, which is the same on every node"),
-    (
-        "SCRIPT|EXISTS",
-        "answers 0 for a script that came by EVAL_RO alone and is not flagged `no-writes`, because EVALSHA cannot run it",
-    ),
-    ("SCRIPT|FLUSH", "SYNC and ASYNC are the same"),
-    (
-        "SCRIPT|LOAD",
-        "the cache is part of the state: loaded once, a script is known to every node and survives restarts",
-    ),
     ("RAFT|ADD", MEMBERS),
     ("RAFT|PROMOTE", MEMBERS),
     ("RAFT|REMOVE", MEMBERS),
     ("RAFT|STEPDOWN", OWN),
     ("RAFT|TRANSFER", OWN),
-    (
-        "SAVE",
-        "never needed for durability; saves this node only, and holds up only the connection that asks",
-    ),
-    ("ROLE", "the offset is the applied index; at `--sentinel-port` it says `sentinel`"),
-    (
-        "SHUTDOWN",
-        "SAVE, NOSAVE, NOW and FORCE are the same: every acknowledged write is in the log",
-    ),
     ("SET", "IFEQ, IFNE, IFDEQ and IFDNE are of Redis 8.4"),
-    ("SRANDMEMBER", REPEATED),
-    ("SSCAN", "a large set is in another order, which is the same on every node"),
-    ("TIME", "is log time; answered also without a quorum"),
-    ("TOUCH", "there is no access time to touch: it counts keys"),
-    ("UNLINK", "is DEL"),
-    (
-        "WAIT",
-        "on any node; counts the other nodes that have it on disk, by what the leader knows; inside MULTI by what this node knows",
-    ),
-    ("WAITAOF", "as WAIT, and syncs the log of a node that answers before it does so"),
-    ("XADD", ROUGHLY),
-    (
-        "XINFO|STREAM",
-        "`radix-tree-keys` counts hundreds of entries, whatever they take; `radix-tree-nodes` is one more",
-    ),
-    ("XTRIM", ROUGHLY),
-    ("ZRANDMEMBER", "a count below -1048576 is refused"),
-    ("ZSCAN", "in another order, which is the same on every node"),
 ];
-
-const ROUGHLY: &str = "`~` takes whole hundreds of entries off, whatever these take in memory";
-
-const USES: &str = "tells what the asked node knows of the key's uses";
-
-const EVENTS: &str = "knows events of this server (watching.md)";
-
-const REPEATED: &str = "a negative count is not below -1048576";
 
 const OWN: &str =
     "is of this server; `steadfast cluster` finds the leader and waits until another leads";
 
 const MEMBERS: &str = "is of this server; answers OK if it is so, or else a ticket; `steadfast cluster` finds the leader and waits until \
     it is done";
-
-const SUBSCRIPTIONS: &str =
-    "goes through the log; at `--sentinel-port` to events of the sentinel (`+switch-master`)";
-
-const WHOLE_CLUSTER: &str = "of the whole cluster";
-
-const SCRIPTS: &str = "is stopped by a budget of instructions and memory, and then writes nothing, instead of by time; of the node's \
-    commands only SELECT, INFO, LASTSAVE and WAIT can be called, with replies that are equal on every replica (docs/consistency.md); \
-    settings of `cjson` \
-    last as long as the script; `cjson` nests 1,000 deep when it encodes and 3,000 when it decodes, whatever is set; \
-    `redis.set_repl` has no effect; `os.clock` counts instructions";
-
-const RO_SCRIPTS: &str = "runs on the node that was asked, which caches the script for itself (docs/consistency.md); for the rest as EVAL";
-
-const FUNCTIONS: &str = "the library's code runs anew for each call, so that its local variables are as they were when it was loaded: what a \
-    function is to remember belongs into keys; for the rest as EVAL";
 
 /// One row's facts.
 struct Row {
@@ -326,7 +111,7 @@ fn page() -> String {
     let mut shown = 0;
     for (group, title) in groups {
         page += &["\n## ", title, "\n\n"].concat();
-        page += "| Command | Arguments | Arity | Since | Runs as | What it does | Differs from Redis 7.4 |\n";
+        page += "| Command | Arguments | Arity | Since | Runs as | What it does | Note |\n";
         page += "|---|---|---|---|---|---|---|\n";
         let mut own: Vec<&Row> = rows.iter().filter(|row| row.group == group).collect();
         own.sort_by_key(|row| row.name);
@@ -341,23 +126,16 @@ fn page() -> String {
                 syntax => format!("`{}`", syntax.replace('|', "\\|")),
             };
             let (name, docs) = (row.name.replace('|', " "), row.docs);
-            let differs =
-                DIFFERENCES.iter().find(|(name, _)| *name == row.name).map_or("", |(_, how)| how);
+            let note = NOTES.iter().find(|(name, _)| *name == row.name).map_or("", |(_, how)| how);
             writeln!(
                 page,
-                "| {name} | {syntax} | {arity} | {} | {} | {} | {differs} |",
+                "| {name} | {syntax} | {arity} | {} | {} | {} | {note} |",
                 docs.since, row.runs, docs.summary
             )
             .expect("a string takes everything");
         }
     }
     assert_eq!(shown, rows.len(), "a group has no place on the page");
-    page += "\n## Not there\n\n| Command of Redis 7.4 | Why |\n|---|---|\n";
-    for (names, why) in NOT_THERE {
-        let is_there = |name: &&str| rows.iter().any(|row| row.name.replace('|', " ") == *name);
-        assert!(!names.iter().any(is_there), "{names:?}: one is there");
-        writeln!(page, "| {} | {why} |", names.join(", ")).expect("a string takes everything");
-    }
     page
 }
 
@@ -454,12 +232,25 @@ fn names_are_given_once() {
     assert_eq!(twice, None);
 }
 
-/// Differences are of commands that there are, one text a command.
+/// Notes are about commands that exist, one text a command.
 #[test]
-fn differences_are_of_commands() {
+fn notes_are_about_commands() {
     let rows = rows();
-    for (at, (name, _)) in DIFFERENCES.iter().enumerate() {
+    for (at, (name, _)) in NOTES.iter().enumerate() {
         assert!(rows.iter().any(|row| row.name == *name), "{name} is in no table");
-        assert!(!DIFFERENCES[..at].iter().any(|(other, _)| other == name), "{name} has two texts");
+        assert!(!NOTES[..at].iter().any(|(other, _)| other == name), "{name} has two texts");
+    }
+}
+
+/// A command that the page of differences lists as missing does not exist.
+#[test]
+fn missing_commands_are_missing() {
+    let page = include_str!("../../../docs/differences-from-redis.md");
+    let (_, section) = page.split_once("## Missing commands").expect("the page has this section");
+    let cells = section.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
+    let missing: Vec<&str> = cells.flat_map(|names| names.split(", ")).collect();
+    assert!(missing.contains(&"MODULE LOAD"), "{missing:?}");
+    for row in rows() {
+        assert!(!missing.contains(&&*row.name.replace('|', " ")), "{} exists", row.name);
     }
 }
