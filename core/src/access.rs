@@ -34,15 +34,13 @@ use crate::script::ScriptEngine;
 use crate::script_monitor::ScriptMonitor;
 use crate::scripts::ScriptSha;
 use crate::settings::Settings;
-use crate::stamp::UnixMillis;
+use crate::stamp::{Now, UnixMillis, WallOffset};
 use crate::work::Work;
 use charges::Arguments;
 pub(crate) use charges::temporary_bytes;
 pub(crate) use collection::Collection;
 use scripting::ScriptRun;
 
-/// Number of databases.
-pub const DATABASES: usize = 16;
 /// What a read may answer in the log, where each node copies it.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 /// What it costs to look at a key in terms of entries: it stands elsewhere than its place.
@@ -95,6 +93,7 @@ pub struct View<'a> {
     keyspace: &'a Keyspace,
     db: usize,
     now: UnixMillis,
+    wall_offset: WallOffset,
     clock: UnixMillis,
     seed: u64,
     /// Whether an entry is being applied: what this replica alone knows must not be seen then.
@@ -105,16 +104,26 @@ impl<'a> View<'a> {
     pub(crate) const fn new(
         keyspace: &'a Keyspace,
         db: usize,
-        now: UnixMillis,
+        Now { time: now, wall_offset }: Now,
         clock: UnixMillis,
         seed: u64,
     ) -> Self {
-        Self { keyspace, db, now, clock, seed, is_applying: false }
+        Self { keyspace, db, now, wall_offset, clock, seed, is_applying: false }
     }
 
     /// Log time: the stamp of the entry being applied, or of the last one applied.
     pub const fn now(&self) -> UnixMillis {
         self.now
+    }
+
+    /// [`Self::now`] with the offset that converts it to wall time.
+    pub const fn present(&self) -> Now {
+        Now { time: self.now, wall_offset: self.wall_offset }
+    }
+
+    /// Wall time minus log time.
+    pub const fn wall_offset(&self) -> WallOffset {
+        self.wall_offset
     }
 
     /// Log time as the node that reads knows it, which may be ahead of the log; the entry's stamp in apply.
@@ -125,6 +134,11 @@ impl<'a> View<'a> {
     /// The selected database.
     pub const fn db(&self) -> usize {
         self.db
+    }
+
+    /// The numbers of the databases that contain keys, in order.
+    pub(crate) fn databases_in_use(&self) -> impl Iterator<Item = usize> {
+        self.keyspace.databases.in_use()
     }
 
     /// The same state seen from another database.
@@ -247,9 +261,14 @@ impl<'a> View<'a> {
         self.item(key).map(|item| item.record.value.encoding())
     }
 
-    /// For how many seconds a live key was not used, if that is noted, and is nobody else's business.
+    /// Whether the reply may depend on how this replica has seen keys used. That of a script that all replicas run must not.
+    const fn shows_accesses(&self) -> bool {
+        !self.is_applying || self.keyspace.accesses.is_read_private
+    }
+
+    /// For how many seconds a live key was not used, if that is noted and may be shown.
     pub fn idle_seconds(&self, key: &[u8]) -> Option<u64> {
-        let (place, _) = self.find(key).filter(|_| !self.is_applying)?;
+        let (place, _) = self.find(key).filter(|_| self.shows_accesses())?;
         self.keyspace.accesses.idle_seconds(self.keyspace.access_word(place))
     }
 
@@ -261,7 +280,7 @@ impl<'a> View<'a> {
         let Some((place, _)) = self.find(key) else { return Ok(None) };
         let frequency = self.keyspace.accesses.frequency_of(self.keyspace.access_word(place));
         let frequency = frequency.ok_or(ReplyError::FREQUENCY_NOT_NOTED)?;
-        Ok(Some(if self.is_applying { 0 } else { frequency }))
+        Ok(Some(if self.shows_accesses() { frequency } else { 0 }))
     }
 
     /// Keys in this database, those counted too that are past their deadline and not yet deleted (as DBSIZE does).
@@ -366,6 +385,7 @@ pub struct Txn<'a> {
     keyspace: &'a mut Keyspace,
     db: usize,
     now: UnixMillis,
+    wall_offset: WallOffset,
     seed: u64,
     caller: Subscriber,
     /// On whose behalf scripts call commands.
@@ -399,7 +419,7 @@ impl<'a> Txn<'a> {
     pub(crate) fn new(
         keyspace: &'a mut Keyspace,
         db: usize,
-        now: UnixMillis,
+        Now { time: now, wall_offset }: Now,
         (seed, caller, by): (u64, Subscriber, Option<By<'a>>),
         engine: &'a mut dyn ScriptEngine,
         (monitor, command): (&'a mut dyn ScriptMonitor, &'a [&'a [u8]]),
@@ -409,6 +429,7 @@ impl<'a> Txn<'a> {
             keyspace,
             db,
             now,
+            wall_offset,
             seed,
             caller,
             by,
@@ -424,11 +445,16 @@ impl<'a> Txn<'a> {
     /// The same state, read-only.
     pub const fn view(&self) -> View<'_> {
         let seed = self.seed.wrapping_add(self.script.calls);
-        let view = View::new(self.keyspace, self.db, self.now, self.now, seed);
+        let view = View::new(self.keyspace, self.db, self.present(), self.now, seed);
         match self.local_clock {
             None => View { is_applying: true, ..view },
             Some(clock) => View { clock, ..view },
         }
+    }
+
+    /// [`Self::now`] with the offset that converts it to wall time.
+    pub const fn present(&self) -> Now {
+        Now { time: self.now, wall_offset: self.wall_offset }
     }
 
     /// Stamp time of the entry being applied.
@@ -634,6 +660,11 @@ impl<'a> Txn<'a> {
     /// Empties one database.
     pub fn flush_db(&mut self, db: usize) {
         self.keyspace.flush(db);
+    }
+
+    /// Empties every database.
+    pub fn flush_all(&mut self) {
+        self.keyspace.flush_all();
     }
 
     /// Swaps two databases.

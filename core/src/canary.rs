@@ -55,6 +55,10 @@ pub enum Canary {
     SettingOfOneNode,
     /// Locks are evicted like all else.
     LocksEvicted,
+    /// Keys that match `evict-protect-keys` are evicted like all others.
+    ProtectedKeysEvicted,
+    /// Lists, sorted sets and streams are protected even if they have a TTL.
+    ExpiringListsKept,
     /// Fencing tokens have six bits.
     TokensBeginAnew,
     /// What a group of a stream is given is not pending.
@@ -83,6 +87,8 @@ pub enum Canary {
     WipedNodeTaken,
     /// A node that is named alone forms a cluster without having listened whether one knows it.
     FoundsUnheard,
+    /// A node does not store the generated cluster secret with the record of its cluster.
+    ClusterSecretNotStored,
     /// A leader whose newest snapshot can't be read waits until another is due anyhow. (This one was real; seed 13258 showed it at
     /// commit b527f01.)
     UnreadableSnapshotKept,
@@ -234,6 +240,14 @@ pub enum Canary {
     LeaderTrustsItsClock,
     /// Log time follows a jump of the leader's wall clock at once.
     ClockFollowsJumps,
+    /// Keys expire by wall time, so a step forward shortens their TTLs.
+    KeysExpireByWallTime,
+    /// Wall time steps to the leader's clock, whatever the other clocks say.
+    MinorityStepsWallTime,
+    /// Wall time never steps.
+    WallTimeNeverSteps,
+    /// After all nodes were down, the new leader counts the downtime by its own clock alone.
+    DowntimeByOwnClock,
     /// What was heard last of log time counts, as if it had had no way.
     LateWordsCount,
     /// A node that was stopped believes what waited in its buffers.

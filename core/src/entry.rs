@@ -2,7 +2,7 @@
 //! Frozen once shipped (rule 11 of CONTRIBUTING.md). All integers are little-endian.
 //!
 //! ```text
-//! entry    = version u8 (1) · time u64 · seed u64 · op*
+//! entry    = version u8 (1) · time u64 · seed u64 · wall offset i64 · op*
 //! op       = length u32 (of what follows) · kind u8 · body
 //!   1 bootstrap  cluster id u128 · hash key u64 u64 · (setting u8 · value u64)* · [255 u8 · users]
 //!   2 register   node u64 · incarnation u64 · announced client address (UTF-8 `host:port`, may be empty)
@@ -17,8 +17,9 @@
 //!   2 transaction  watch count u32 · watch* · call count u32 · call*
 //!   3 unblock      client u64 (of the same gateway) · how u8 (0 gone, 1 time-out, 2 error)
 //! request  = length u32 (of what follows) · 4 u8 · user length u32 · user · renamed length u32 · renamed · request of another kind
-//! watch    = db u8 · present u8 · revision u64 · key length u32 · key
-//! call     = db u8 · argument count u32 (at least 1) · (length u32 · bytes)*
+//! request  = the same with 6 u8, and with the SHA-256 of a password (32 bytes) after `renamed`
+//! watch    = db u16 · present u8 · revision u64 · key length u32 · key
+//! call     = db u16 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
 //!
 //! Decoding borrows, never allocates more than the input holds, and never panics. Tests: `tests/laws.rs`, `fuzz`.
@@ -29,20 +30,19 @@ mod requests;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::access::DATABASES;
 use crate::commands::Renamed;
 use crate::settings::Settings;
-use crate::stamp::{Stamp, UnixMillis};
+use crate::stamp::{Stamp, UnixMillis, WallOffset};
 
-pub use requests::{push_transaction, push_transaction_from, raise_latest};
+pub use requests::{push_transaction, push_transaction_from, push_with_password, raise_latest};
 
 /// Version of the entry format.
-pub const ENTRY_VERSION: u8 = 1;
+pub const ENTRY_VERSION: u8 = 2;
 
 /// Stands for the client where a node has something of its own to say: no client has this number. It is not refused for want of memory.
 pub const NODE_ITSELF: u64 = 0;
 
-const HEADER_BYTES: usize = 17;
+const HEADER_BYTES: usize = 25;
 const PARCEL_HEADER_BYTES: usize = 26;
 /// Stands where the number of a setting would.
 const USERS_FOLLOW: u8 = 255;
@@ -115,7 +115,7 @@ impl core::error::Error for EntryError {}
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Watched {
     /// Its database.
-    pub db: u8,
+    pub db: u16,
     /// Whether the key lived when it was watched.
     pub present: bool,
     /// The state's revision when it was watched.
@@ -201,7 +201,7 @@ pub enum Op<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Call<'a> {
     /// The database selected.
-    pub db: u8,
+    pub db: u16,
     arguments: Reader<'a>,
 }
 
@@ -270,7 +270,7 @@ pub struct Transaction<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Watch<'a> {
     /// Its database.
-    pub db: u8,
+    pub db: u16,
     /// Whether the key lived when it was watched.
     pub present: bool,
     /// The state's revision when it was watched.
@@ -312,6 +312,8 @@ impl By<'_> {
 pub struct Request<'a> {
     /// On whose behalf.
     pub by: Option<By<'a>>,
+    /// The hash of a password that the user must still accept for the request to run.
+    pub password: Option<&'a [u8; 32]>,
     /// The client's id at its gateway.
     pub client: u64,
     /// Past this log time it is not executed.
@@ -338,8 +340,8 @@ fn framed(into: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     into[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
 
-fn put_call<W: AsRef<[u8]>>(into: &mut Vec<u8>, db: u8, argv: &[W]) {
-    into.push(db);
+fn put_call<W: AsRef<[u8]>>(into: &mut Vec<u8>, db: u16, argv: &[W]) {
+    into.extend_from_slice(&db.to_le_bytes());
     put_length(into, argv.len());
     for word in argv {
         put_length(into, word.as_ref().len());
@@ -348,7 +350,7 @@ fn put_call<W: AsRef<[u8]>>(into: &mut Vec<u8>, db: u8, argv: &[W]) {
 }
 
 /// Appends a request that is one command. `argv` holds its name at least.
-pub fn push_command(batch: &mut Vec<u8>, client: u64, latest: UnixMillis, db: u8, argv: &[&[u8]]) {
+pub fn push_command(batch: &mut Vec<u8>, client: u64, latest: UnixMillis, db: u16, argv: &[&[u8]]) {
     framed(batch, |batch| {
         batch.push(1);
         batch.extend_from_slice(&client.to_le_bytes());
@@ -491,6 +493,7 @@ pub fn encode_entry<'a>(
     entry.push(ENTRY_VERSION);
     entry.extend_from_slice(&stamp.time.0.to_le_bytes());
     entry.extend_from_slice(&stamp.seed.to_le_bytes());
+    entry.extend_from_slice(&stamp.wall_offset.0.to_le_bytes());
     for op in ops {
         entry.extend_from_slice(op);
     }
@@ -555,13 +558,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn db(&mut self) -> Result<u8, EntryError> {
-        let db = self.u8()?;
-        if usize::from(db) < DATABASES {
-            Ok(db)
-        } else {
-            Err(EntryError::Malformed("a database that does not exist"))
-        }
+    fn db(&mut self) -> Result<u16, EntryError> {
+        self.number(u16::from_le_bytes)
     }
 
     #[inline]
@@ -616,9 +614,10 @@ impl<'a> Reader<'a> {
     #[allow(clippy::inline_always)] // measured: docs/performance.md
     fn request(&mut self, is_checked: bool) -> Result<Request<'a>, EntryError> {
         let mut body = Reader { rest: self.bytes()? };
-        let (mut kind, mut by) = (body.u8()?, None);
-        if kind == 4 {
+        let (mut kind, mut by, mut password) = (body.u8()?, None, None);
+        if kind == 4 || kind == 6 {
             by = Some(By { user: body.bytes()?, renamed: Renamed(body.bytes()?) });
+            password = body.password(kind)?;
             let own = Reader { rest: body.bytes()? };
             body.end()?;
             body = own;
@@ -641,7 +640,7 @@ impl<'a> Reader<'a> {
             other => return Err(EntryError::UnknownRequest(other)),
         };
         body.end()?;
-        Ok(Request { by, client, latest, body: what })
+        Ok(Request { by, password, client, latest, body: what })
     }
 
     /// The settings of a bootstrap, and its users.
@@ -743,8 +742,8 @@ pub fn decode_entry(payload: &[u8]) -> Result<(Stamp, OpIter<'_>), EntryError> {
     if version != ENTRY_VERSION {
         return Err(EntryError::UnknownVersion(version));
     }
-    let stamp = Stamp { time: UnixMillis(rest.u64()?), seed: rest.u64()? };
-    Ok((stamp, OpIter { rest }))
+    let (time, seed) = (UnixMillis(rest.u64()?), rest.u64()?);
+    Ok((Stamp { time, seed, wall_offset: WallOffset(rest.u64()? as i64) }, OpIter { rest }))
 }
 
 /// One encoded operation, its length included, and nothing after it.

@@ -89,6 +89,11 @@ impl StateMachine {
         self.keyspace.revision
     }
 
+    /// The number of changes of keys and function libraries since this replica was created or restored. Replicas do not agree on it.
+    pub const fn changes(&self) -> u64 {
+        self.keyspace.changes
+    }
+
     /// The cluster's identity; 0 before bootstrap.
     pub const fn cluster_id(&self) -> u128 {
         self.cluster_id
@@ -164,12 +169,14 @@ impl StateMachine {
         let mut put = |number: u128| facts.extend_from_slice(&number.to_le_bytes());
         put(u128::from(self.stamp.time.0));
         put(u128::from(self.stamp.seed));
+        put(u128::from(self.stamp.wall_offset.0 as u64));
         put(self.cluster_id);
         put(u128::from(self.level));
         put(u128::from(self.keyspace.revision));
         put(u128::from(self.keyspace.room.exhausted_at));
         self.keyspace.hash_key.iter().for_each(|word| put(u128::from(*word)));
-        for database in &self.keyspace.databases {
+        for (db, database) in self.keyspace.databases.replicated() {
+            put(db as u128);
             put(database.digest());
             put(u128::from(database.swapped_at));
             put(u128::from(database.flushed_at));
@@ -182,6 +189,10 @@ impl StateMachine {
             put(xxh3_128(&gateway.joined));
             put(u128::from(gateway.flags()));
             put(u128::from(gateway.room_bytes));
+            gateway.away_since.inspect(|since| put(u128::from(since.0)));
+            if !gateway.start_record.is_empty() {
+                put(xxh3_128(&gateway.start_record));
+            }
         }
         put(self.keyspace.waiters.digest());
         put(u128::from(self.keyspace.waiters.next_number()));
@@ -190,6 +201,7 @@ impl StateMachine {
         evaled.for_each(|sha| put(!xxh3_128(sha)));
         put(self.keyspace.pubsub.digest());
         self.keyspace.settings().values().iter().for_each(|value| put(u128::from(*value)));
+        put(xxh3_128(self.keyspace.settings().protected_keys().text().as_bytes()));
         Some(self.users().digest()).filter(|term| *term != 0).into_iter().for_each(&mut put);
         self.keyspace.libraries.digests().for_each(&mut put);
         xxh3_128(&facts)
@@ -202,8 +214,12 @@ impl StateMachine {
 
     /// Figures of one database, for INFO.
     pub fn database_stats(&self, db: usize) -> DatabaseStats {
-        let database = self.keyspace.databases.get(db);
-        database.map(|database| DatabaseStats::of(database, self.stamp.time)).unwrap_or_default()
+        DatabaseStats::of(self.keyspace.db(db), self.stamp.time)
+    }
+
+    /// The numbers of the databases that contain keys, in order.
+    pub fn databases_in_use(&self) -> impl Iterator<Item = usize> {
+        self.keyspace.databases.in_use()
     }
 
     /// Counters since this replica was made or restored.

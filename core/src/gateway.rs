@@ -9,6 +9,7 @@ use crate::canary::{Canary, is_planted};
 use crate::entry::{Parcel, Part};
 use crate::machine::GatewayState;
 use crate::mark::{self, Mark};
+use crate::stamp::UnixMillis;
 
 /// Bytes of a batch that comes in parts; nothing of a longer one is executed. The gateways refuse larger requests
 /// before they number them.
@@ -42,17 +43,27 @@ pub(crate) struct Gateway {
     pub(crate) announced: String,
     /// Bytes of data that its node can hold, as it last said; 0 if it never said.
     pub(crate) room_bytes: u64,
+    /// What its node was last started with (`start_config.rs`); empty if it has not said.
+    pub(crate) start_record: Vec<u8>,
     pub(crate) joined: Vec<u8>,
     /// Parts of that batch were dropped: nothing of it is executed.
     pub(crate) dropped: Option<Dropped>,
-    /// The leader does not hear it: its waiters are passed over.
-    pub(crate) is_away: bool,
+    /// Since when the leader cannot reach it. Meanwhile its waiters are passed over.
+    pub(crate) away_since: Option<UnixMillis>,
 }
 
 impl Gateway {
     pub(crate) fn new(state: GatewayState, announced: String) -> Self {
-        let joined = Vec::new();
-        Self { state, announced, room_bytes: 0, joined, dropped: None, is_away: false }
+        let (start_record, joined) = (Vec::new(), Vec::new());
+        Self {
+            state,
+            announced,
+            room_bytes: 0,
+            start_record,
+            joined,
+            dropped: None,
+            away_since: None,
+        }
     }
 
     /// The batch that ends with this parcel, empty while parts are missing. `fits` says whether there is memory for the parcel.
@@ -97,7 +108,7 @@ impl Gateway {
             Some(Dropped::Expired) => 1,
             Some(Dropped::TooLarge) => 0b100,
         };
-        dropped | u8::from(self.is_away) << 1
+        dropped | u8::from(self.away_since.is_some()) << 1
     }
 
     /// Forgets what has come of a batch in parts.

@@ -1,8 +1,9 @@
-//! The databases: 16 of 16,384 slots each. Every change goes through here, keeps digest, deadlines, counts and memory
+//! The databases, of 16,384 slots each. Every change goes through here, keeps digest, deadlines, counts and memory
 //! estimate in step, and leaves its exact inverse in the undo list. Knows nothing of commands.
 
 mod bookkeeping;
 mod changing;
+mod databases;
 mod ending;
 mod libraries;
 mod memory;
@@ -23,7 +24,6 @@ use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 use core::ops::Range;
 
-use crate::access::DATABASES;
 use crate::accesses::Accesses;
 use crate::acl::Acl;
 use crate::budget::Budget;
@@ -31,7 +31,7 @@ use crate::canary::{Canary, is_planted};
 use crate::collections::{Grave, Journal};
 use crate::deletions::Deletions;
 use crate::digest::{deletion_term, rehashed_range};
-use crate::eviction::Room;
+use crate::eviction::{LockUsage, Room, TtlClass};
 use crate::expiry::{Deadline, Deadlines};
 use crate::functions::Libraries;
 use crate::hash::{SLOTS, hash_of, slot_of};
@@ -50,6 +50,7 @@ use crate::telling::Telling;
 use crate::undo::{Kept, Undo, UndoList};
 use crate::waiters::Waiters;
 use crate::work::Work;
+use databases::Databases;
 pub(crate) use memory::Limits;
 pub(crate) use prefetching::Intent;
 pub use prefetching::PREFETCHED_KEYS_MAX;
@@ -73,6 +74,7 @@ pub(crate) struct Database {
     counts: Vec<u32>,
     keys: usize,
     used_bytes: u64,
+    locks: LockUsage,
     pub(crate) deadlines: Deadlines,
     digest: u128,
     /// Revision at which the whole database was swapped last.
@@ -86,9 +88,11 @@ pub(crate) struct Database {
 /// All databases, and what goes with them.
 #[derive(Debug)]
 pub(crate) struct Keyspace {
-    pub(crate) databases: Vec<Database>,
+    pub(crate) databases: Databases,
     pub(crate) hash_key: [u64; 2],
     pub(crate) revision: u64,
+    /// Changes of keys and function libraries since this replica was created or restored. Not part of the state.
+    pub(crate) changes: u64,
     /// Whether the command being applied has raised the revision.
     touched: bool,
     /// The first revision of the running request, or of the script that runs in it; `u64::MAX` until that changes something.
@@ -97,6 +101,8 @@ pub(crate) struct Keyspace {
     committed_revision: u64,
     /// The sum of the databases' `used_bytes`.
     used_bytes: u64,
+    /// The sum of the databases' `locks`.
+    pub(crate) locks: LockUsage,
     pub(crate) budget: Rc<Budget>,
     pub(crate) scripts: Scripts,
     /// Not replicated.
@@ -106,6 +112,8 @@ pub(crate) struct Keyspace {
     /// How keys were used, as this replica has seen it.
     pub(crate) accesses: Accesses,
     pub(crate) room: Room,
+    /// Whether `min-replicas-to-write` forbids the running request to write. It is derived before each request.
+    pub(crate) lacks_replicas: bool,
     pub(crate) pubsub: PubSub,
     pub(crate) acl: Acl,
     undo: UndoList,
@@ -139,7 +147,7 @@ pub(crate) struct Keyspace {
 }
 
 /// Where an item is.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Place {
     pub(crate) db: usize,
     pub(crate) slot: u16,
@@ -250,13 +258,15 @@ impl Database {
 impl Keyspace {
     pub(crate) fn new() -> Self {
         Self {
-            databases: (0..DATABASES).map(|_| Database::default()).collect(),
+            databases: Databases::default(),
             hash_key: [0, 0],
             revision: 0,
+            changes: 0,
             touched: false,
             first_revision: u64::MAX,
             committed_revision: 0,
             used_bytes: 0,
+            locks: LockUsage::default(),
             budget: Rc::default(),
             scripts: Scripts::default(),
             local_scripts: LocalScripts::default(),
@@ -264,6 +274,7 @@ impl Keyspace {
             settings: Settings::default(),
             accesses: Accesses::default(),
             room: Room::default(),
+            lacks_replicas: false,
             pubsub: PubSub::default(),
             acl: Acl::default(),
             undo: UndoList::default(),
@@ -324,6 +335,7 @@ impl Keyspace {
 
     /// Ends a command. The next command of the same request gets a revision of its own.
     pub(crate) const fn end_command(&mut self) {
+        self.accesses.next_command();
         self.touched = false;
     }
 
@@ -375,13 +387,14 @@ impl Keyspace {
     pub(crate) fn give_up_keys(&mut self) {
         self.databases.iter_mut().for_each(|database| self.reclaim.raze(core::mem::take(database)));
         self.used_bytes = 0;
+        self.locks = LockUsage::default();
     }
 
     /// Takes what nobody needs any more, to free it in steps.
     pub(crate) fn bury(&mut self, mut before: Self) {
         before.thaw();
         self.reclaim.take_over(before.reclaim);
-        before.databases.into_iter().for_each(|database| self.reclaim.raze(database));
+        before.databases.iter_mut().for_each(|it| self.reclaim.raze(core::mem::take(it)));
     }
 
     /// A point to roll back to.
@@ -391,6 +404,7 @@ impl Keyspace {
 
     /// The revision of the command being applied: raised by its first change.
     pub(crate) fn touch(&mut self) -> u64 {
+        self.changes += 1;
         if !self.touched {
             self.touched = true;
             if self.first_revision == u64::MAX {
@@ -407,6 +421,12 @@ impl Keyspace {
     /// there were.
     pub(crate) fn begin_anew(&mut self, now: UnixMillis) {
         self.revision = self.revision.max(now.0.saturating_sub(FENCED_FROM) << REVISION_BITS);
+    }
+
+    /// Makes every later revision, and so every later fencing token, higher than `floor`.
+    pub(crate) fn raise_revision(&mut self, floor: u64) {
+        self.undo.push(Undo::Revision(self.revision));
+        self.revision = self.revision.max(floor);
     }
 
     // ---- bookkeeping -------------------------------------------------------------------------------------
@@ -450,7 +470,7 @@ impl Keyspace {
         db: usize,
         key: &[u8],
         bytes: &[u8],
-        (expires_at, is_lock): (u64, bool),
+        (expires_at, lock_ttl): (u64, Option<TtlClass>),
     ) {
         self.work.build(1);
         let found = self.begin_to_put(db, key);
@@ -458,7 +478,7 @@ impl Keyspace {
         match found {
             Ok(place) if bytes.len() <= INLINE_STRING_MAX => {
                 let value = ValueRef::Inline(Inline::String(bytes));
-                let record = RecordRef { value, expires_at, changed, granted, is_lock };
+                let record = RecordRef { value, expires_at, changed, granted, lock_ttl };
                 let terms = self.account(place, record);
                 let old = self.slot_mut(place).replace_by_string(place.position, record);
                 self.settle(place, terms);
@@ -470,7 +490,7 @@ impl Keyspace {
                     db,
                     key,
                     found,
-                    Record { value, expires_at, changed, granted, is_lock },
+                    Record { value, expires_at, changed, granted, lock_ttl },
                 );
             }
         }
@@ -648,16 +668,24 @@ impl Keyspace {
             return;
         }
         let revision = self.touch();
+        self.changes += self.databases[db].keys as u64 - 1;
         let swapped_at = self.databases[db].swapped_at;
         let empty = Database { flushed_at: revision, swapped_at, ..Database::default() };
         let old = core::mem::replace(&mut self.databases[db], empty);
         self.reclaim.note(KEYS_PER_DATABASE, 0);
         self.used_bytes -= old.used_bytes;
+        self.locks.count_all(&old.locks, false);
         let is_repeated = old.flushed_at > self.committed_revision;
         self.undo.push(Undo::Flushed { db, old: Box::new(old), is_repeated });
         let waited_for = self.waiters.ending_in(db);
         self.work.build(waited_for.len());
         waited_for.iter().for_each(|key| self.signal(db, key));
+    }
+
+    pub(crate) fn flush_all(&mut self) {
+        self.tell_all_changed();
+        let in_use: Vec<usize> = self.databases.in_use().collect();
+        in_use.into_iter().for_each(|db| self.flush(db));
     }
 
     pub(crate) fn swap(&mut self, one: usize, other: usize) {
@@ -681,9 +709,11 @@ impl Keyspace {
         &self.settings
     }
 
-    pub(crate) fn configure(&mut self, settings: Settings) {
+    /// Changes the replicated settings. `databases` stays high enough to include every database that contains keys.
+    pub(crate) fn configure(&mut self, mut settings: Settings) {
+        settings.raise_databases(self.databases.in_use().last().map_or(0, |db| db + 1));
         let old = self.adopt(settings);
-        self.undo.push(Undo::Configured(old));
+        self.undo.push(Undo::Configured(Box::new(old)));
     }
 
     /// Keeps the inverse of a change of subscriptions, or of a message; whether there was one. The revision stays: no key is touched.
@@ -707,7 +737,7 @@ impl Keyspace {
         self.hash_key = hash_key;
         self.prefetched.take();
         self.deletions.forget(self.revision);
-        for database in &mut self.databases {
+        for database in self.databases.iter_mut() {
             database.deadlines = Deadlines::default();
             database.slots.rehash(hash_key);
             for (number, slot) in (0..SLOTS).map_while(|it| Some((it, database.slots.get(it)?))) {

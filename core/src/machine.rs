@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::Cell;
 
-use crate::access::{DATABASES, View, temporary_bytes};
+use crate::access::{View, temporary_bytes};
 use crate::acl::{Changed, Denial, Users, check_first_state};
 use crate::admission::{LocalLimits, READ_TOO_LARGE};
 use crate::canary::{Canary, is_planted};
@@ -40,7 +40,7 @@ const DELIVERIES_KEPT: usize = 1024;
 const UNCHARGED_ARGUMENTS_MAX: usize = 2;
 
 /// How [`StateMachine::digest`] is formed. Another way has another number: digests of different releases may not be comparable.
-pub const DIGEST_VERSION: u32 = 5;
+pub const DIGEST_VERSION: u32 = 6;
 
 /// The first semantics level.
 pub const FIRST_LEVEL: u32 = 1;
@@ -92,8 +92,12 @@ pub trait Sink {
     fn touched(&mut self, _by: Option<u64>, _touched: &Touched, _state: &StateMachine) {}
     /// A client of a wanted gateway was denied something at apply: its gateway has an ACL log.
     fn denied(&mut self, _denial: &Denial) {}
-    /// A user was changed, or is gone, and with it what its connections may do.
-    fn user_changed(&mut self, _changed: &Changed) {}
+    /// A user was changed or deleted by the entry with this stamp time.
+    fn user_changed(&mut self, _changed: &Changed, _time: UnixMillis) {}
+    /// A client of another gateway ran `CLIENT KILL USER` for this user.
+    fn user_disconnected(&mut self, _name: Vec<u8>) {}
+    /// A client of any gateway ran `ACL LOAD`.
+    fn acl_file_loaded(&mut self) {}
     /// The state machine passed parcel `sequence` of a wanted gateway incarnation (after the replies, if it
     /// ended a batch).
     fn passed(&mut self, sequence: u64);
@@ -158,8 +162,12 @@ pub struct Statistics {
     pub requests: u64,
     /// Keys taken out to make room.
     pub evicted_keys: u64,
+    /// Lock-like keys among the evicted keys that `evict-protect` could no longer protect.
+    pub evicted_lock_like_keys: u64,
     /// Requests refused because memory was full.
     pub refused_full: u64,
+    /// Requests among those that were refused because only protected keys were left to evict.
+    pub refused_protected: u64,
     /// Requests not executed because they came too late.
     pub too_late: u64,
     /// Parcels dropped as duplicates.
@@ -280,10 +288,12 @@ impl StateMachine {
         }
         // Time never runs back, and never reaches the number that stands for "no deadline".
         let time = stamp.time.max(self.stamp.time).min(UnixMillis(NEVER - 1));
-        self.stamp = Stamp { time, seed: stamp.seed };
+        self.stamp = Stamp { time, ..stamp };
         self.keyspace.accesses.tell_time(time.0);
+        self.keyspace.forget_exhaustion();
         let expired_max = self.keyspace.notifiable_keys().clamp(1, EXPIRED_PER_ENTRY_MAX);
-        let expired = self.keyspace.expire_due(self.stamp.time.0, expired_max);
+        let due = if is_planted(Canary::KeysExpireByWallTime) { stamp.wall_ms() } else { time.0 };
+        let expired = self.keyspace.expire_due(due, expired_max);
         self.statistics.expired_keys += expired as u64;
         let left = expired_max - expired;
         let ended = self.keyspace.end_due_fields(self.stamp.time.0, left);
@@ -354,7 +364,7 @@ impl StateMachine {
             self.cluster_id = cluster_id;
             self.keyspace.begin_anew(self.stamp.time);
             self.keyspace.set_hash_key(hash_key);
-            let mut first = *self.keyspace.settings();
+            let mut first = self.keyspace.settings().clone();
             first.read(settings);
             self.keyspace.configure(first);
             let users = Users::read(users).unwrap_or_default();
@@ -369,9 +379,11 @@ impl StateMachine {
         if incarnation > known {
             self.keyspace.begin_anew(self.stamp.time);
             let state = GatewayState { incarnation, passed: 0 };
-            let room_bytes = self.gateways.get(&node).map_or(0, |gateway| gateway.room_bytes);
+            let old = self.gateways.remove(&node);
+            let (room_bytes, start_record) =
+                old.map(|old| (old.room_bytes, old.start_record)).unwrap_or_default();
             let gateway = Gateway::new(state, String::from(announced));
-            self.gateways.insert(node, Gateway { room_bytes, ..gateway });
+            self.gateways.insert(node, Gateway { room_bytes, start_record, ..gateway });
             self.weigh_gateways();
             self.forget_waiters(node, sink);
             if !is_planted(Canary::SubscriptionsOutlive) {
@@ -507,7 +519,7 @@ impl StateMachine {
         match self.overdue() {
             Some(at) => WatchOutcome::AwaitStamp(at),
             None => WatchOutcome::Token(Watched {
-                db: db as u8,
+                db: db as u16,
                 present,
                 revision: self.keyspace.revision,
                 key: key.to_vec(),
@@ -518,7 +530,7 @@ impl StateMachine {
     pub(crate) fn view(&self, db: usize, clock: UnixMillis, seed: u64) -> View<'_> {
         self.keyspace.overdue.set(0);
         self.keyspace.accesses.tell_time(clock.0);
-        View::new(&self.keyspace, db.min(DATABASES - 1), self.stamp.time, clock, seed)
+        View::new(&self.keyspace, db, self.stamp.now(), clock, seed)
     }
 
     pub(crate) fn overdue(&self) -> Option<UnixMillis> {

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::access::{DATABASES, Txn};
+use crate::access::Txn;
 use crate::acl::{Context, Origin};
 use crate::admission::{Aborted, READ_PANICKED};
 use crate::blocking::{Blocking, nothing_came};
@@ -35,11 +35,19 @@ impl StateMachine {
             mark::reached(Mark::TooLate);
             return Handled::Outcome(Outcome::TooLate);
         }
+        if self.has_revoked_password(request) {
+            let error = ReplyError::fixed("NOAUTH Authentication required.");
+            return Handled::Outcome(Outcome::Reply(Reply::Error(error)));
+        }
         self.statistics.requests += 1;
+        if let Some(refusal) = self.check_replicas(request) {
+            return Handled::Outcome(Outcome::Reply(Reply::Error(refusal)));
+        }
         let is_client = request.client != entry::NODE_ITSELF;
         let refusal = is_client.then(|| self.refusal_when_full(&request.body)).flatten();
         if let Some(refusal) = refusal {
             self.statistics.refused_full += 1;
+            self.statistics.refused_protected += u64::from(self.is_full_of_protected_keys());
             return Handled::Outcome(Outcome::Reply(Reply::Error(refusal)));
         }
         // An import arrives in pieces, and a key that was evicted between two of them would come back incomplete.
@@ -167,8 +175,7 @@ impl StateMachine {
 
     /// Whether a watched key has not changed since `revision`.
     fn holds(&self, db: usize, key: &[u8], present: bool, revision: u64) -> bool {
-        let Some(database) = self.keyspace.databases.get(db) else { return false };
-        if database.swapped_at > revision {
+        if self.keyspace.db(db).swapped_at > revision {
             return false;
         }
         if !present && self.keyspace.was_there_since(db, key, revision) {
@@ -200,7 +207,8 @@ impl StateMachine {
         let refused = |error| Ok(Blocking::Done(Reply::Error(error)));
         call.argv_into(argv);
         let db = usize::from(call.db);
-        if db >= DATABASES {
+        // The client may have selected the database before `databases` was lowered.
+        if db >= self.keyspace.settings().databases() {
             return refused(ReplyError::fixed("ERR DB index is out of range"));
         }
         let spec = match resolve(argv) {
@@ -266,13 +274,16 @@ impl StateMachine {
                 .map(Blocking::Done);
         }
         let mark = self.keyspace.mark();
-        self.within_read_budget(earlier_bytes, |machine| {
+        self.keyspace.accesses.is_read_private = true;
+        let outcome = self.within_read_budget(earlier_bytes, |machine| {
             machine.execute(run, argv, surroundings, sink).unwrap_or_else(|_| {
                 machine.keyspace.roll_back(mark);
                 machine.statistics.contained_panics += 1;
                 Err(READ_PANICKED)
             })
-        })
+        });
+        self.keyspace.accesses.is_read_private = false;
+        outcome
     }
 
     /// Runs a command and returns its result. Its changes stay in the undo list until the request ends.
@@ -287,7 +298,7 @@ impl StateMachine {
     ) -> Result<Result<Blocking>, Aborted> {
         let Run { by, spec, db, seed, source } = run;
         let caller = Subscriber { node: source.node, client: source.client };
-        let (mut outcome, now) = (None, self.stamp.time);
+        let (mut outcome, now) = (None, self.stamp.now());
         let own = is_planted(Canary::SeedOfReplica).then_some(self.statistics.requests);
         let seed = seed ^ own.unwrap_or(0);
         let keyspace = &mut self.keyspace;

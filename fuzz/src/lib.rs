@@ -1,6 +1,8 @@
 //! Fuzz targets as plain functions over bytes. `fuzz_targets` hands them to libFuzzer; `tests/replay.rs` runs them on stable.
 //! Each panics when a decoder says something it must not.
 
+mod peers;
+
 use std::collections::BTreeMap;
 
 use steadfast_core::entry::{self, Part};
@@ -12,6 +14,8 @@ use steadfast_replication::storage::recover_from_bytes;
 use steadfast_server::redis_files::{Input, Item, RdbReader, next_command};
 use steadfast_server::resp::{Decoded, Decoder, Limits, read_reply};
 use steadfast_server::surroundings::LuaSurroundings;
+
+pub use peers::peer_handshake;
 
 const LIMITS: Limits = Limits { bulk_bytes_max: 1 << 16, request_bytes_max: 1 << 18 };
 
@@ -66,7 +70,7 @@ pub fn entry_decode(input: &[u8]) {
     }
     let parcel = entry::encode_parcel(1, 1, 1, Part::Whole, input);
     let register = entry::encode_register(1, 1, "");
-    let stamp = Stamp { time: UnixMillis(1_000), seed: 7 };
+    let stamp = Stamp::new(UnixMillis(1_000), 7);
     let payload = entry::encode_entry(stamp, [&register[..], &parcel[..]]);
     // Requests that can't be decoded make the whole entry so, on every replica alike, and nothing of it is applied.
     let mut machine = StateMachine::new();
@@ -134,7 +138,8 @@ pub fn redis_files(input: &[u8]) {
                 payloads += entry.payload.len() - FOOTER_BYTES;
             }
         }
-        assert!(payloads <= input.len());
+        // From version 12 on, some encodings are converted into longer ones.
+        assert!(payloads <= input.len() || input.get(..9) >= Some(b"REDIS0012"));
     }
     let (mut file, mut words) = (Input::new(input, 0), 0);
     while let Ok(Some(command)) = next_command(&mut file) {
@@ -163,14 +168,14 @@ pub fn examples(target: &str) -> Vec<Vec<u8>> {
         entry::encode_parcel(1, 1, 1, Part::Whole, &batch),
         entry::encode_tick(),
     ];
-    let payload =
-        entry::encode_entry(Stamp { time: UnixMillis(5), seed: 3 }, ops.iter().map(|op| &op[..]));
+    let payload = entry::encode_entry(Stamp::new(UnixMillis(5), 3), ops.iter().map(|op| &op[..]));
     match target {
         "resp_decode" => vec![
             b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\nPING \"a\\x41\" 'b'\r\n".to_vec(),
             b"*1\r\n$4\r\nPING\r\n*0\r\n*2\r\n$3\r\nGET\r\n$0\r\n\r\n".to_vec(),
         ],
         "entry_decode" => vec![payload, batch],
+        "peer_handshake" => peers::examples(),
         "log_recover" => example_log().into_values().collect(),
         "snapshot_decode" => {
             let mut machine = StateMachine::new();

@@ -12,8 +12,10 @@ pub mod gateway;
 pub mod node;
 pub mod ports;
 pub mod roster;
+pub mod secret;
 pub mod storage;
 pub mod transport;
+mod wall_clocks;
 pub mod wire;
 
 mod checkpoints;

@@ -20,7 +20,9 @@ use crate::client::Client;
 use crate::commands::NodeFacts;
 use crate::config::Config;
 use crate::figures::Figures;
+use crate::permission::Credential;
 use crate::process::Process;
+use crate::rdb_save::RdbSaves;
 use crate::refusal;
 use crate::resp::Protocol;
 use crate::session::{Connections, Ends, Session, Usage};
@@ -43,6 +45,7 @@ pub(crate) struct Admission<'a> {
     /// The error of a node that does not know its ACL users yet.
     pub(crate) loading: Option<ReplyError>,
     pub(crate) wall_ms: u64,
+    pub(crate) log_time: UnixMillis,
 }
 
 impl Admission<'_> {
@@ -70,6 +73,7 @@ impl Admission<'_> {
         }
         let id = std::mem::replace(next_id, *next_id + 1);
         let client = new_client(self.budget, Session::new(id, ends, open, self.wall_ms), bytes);
+        client.session.borrow_mut().credential = Credential::anonymous(self.log_time);
         if let Some(refusal) = refusal {
             let mut line = client.line.borrow_mut();
             line.answer(Protocol::Resp2, &Reply::Error(refusal));
@@ -105,6 +109,7 @@ impl<C: Clock> Shell<C> {
             is_open: self.is_open(),
             loading: (!self.knows_users()).then(|| self.loading()),
             wall_ms: self.clock.wall_ms(),
+            log_time: self.log_time(),
         };
         let admitted = admission.admit(ends, &mut self.next_client);
         self.figures.connections_received += 1;
@@ -178,6 +183,10 @@ impl<C: Clock> NodeFacts for Shell<C> {
         Self::configure(self, config)
     }
 
+    fn note_file_saved(&mut self) {
+        self.note_files_synchronized();
+    }
+
     fn machine(&self) -> &StateMachine {
         &self.machine
     }
@@ -191,7 +200,7 @@ impl<C: Clock> NodeFacts for Shell<C> {
     }
 
     fn blocked_count(&self) -> usize {
-        self.waiting.len() + self.awaiting.blocked_count()
+        self.waiting.len() + self.awaiting.blocked_count() + self.paused_count()
     }
 
     fn node_id(&self) -> u64 {
@@ -199,7 +208,7 @@ impl<C: Clock> NodeFacts for Shell<C> {
     }
 
     fn is_serving(&self) -> bool {
-        self.serving && self.importer.is_none()
+        self.knows_users()
     }
 
     fn has_lease(&self) -> bool {
@@ -225,7 +234,7 @@ impl<C: Clock> NodeFacts for Shell<C> {
         let usage = self.clients.get(&session.id).map(|client| {
             let (unread, unread_free) = client.input.get();
             let usage = client.line.borrow().usage(self.clock.monotonic());
-            Usage { unread, unread_free, ..usage }
+            Usage { unread, unread_free, is_paused: self.is_paused(client), ..usage }
         });
         session.line(self.clock.wall_ms(), self.counts_of(session), usage.unwrap_or_default())
     }
@@ -268,6 +277,7 @@ impl<C: Clock> NodeFacts for Shell<C> {
         self.activity.reset(self.clock.monotonic());
         self.machine.reset_statistics();
         self.figures.reset();
+        self.rdb_saves.reset_statistics();
     }
 
     fn hand_over(&mut self, to: Option<u64>) {
@@ -289,14 +299,16 @@ impl<C: Clock> NodeFacts for Shell<C> {
         self.save_asked || self.snapshot.is_some() || self.status.is_saving()
     }
 
-    fn last_save_ms(&self) -> u64 {
-        match self.status.last_save_ms() {
-            0 => self.figures.started_ms,
-            saved => saved,
-        }
+    fn save_rdb(&mut self) -> Result<(), ReplyError> {
+        self.begin_rdb_save().map(drop)
     }
 
-    fn shut_down(&mut self) {
+    fn rdb_saves(&self) -> &RdbSaves {
+        &self.rdb_saves
+    }
+
+    fn shut_down(&mut self, saves: Option<bool>) {
+        self.rdb_saves.note_shutdown_option(saves);
         self.shutdown_asked = true;
         self.wakes().flush.notify_one();
     }

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use steadfast_core::access::DATABASES;
 use steadfast_core::entry::{self, Body, Call, Op, Part};
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::reply::Reply;
@@ -27,7 +26,7 @@ struct Line {
     request: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     term: Option<u64>,
-    /// Log time in milliseconds since the Unix epoch.
+    /// The cluster's wall time in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -132,7 +131,7 @@ fn lines_of(entry: &LogEntry, no_values: bool, numbers: &mut RequestNumbers) -> 
     } else {
         match entry::decode_entry(&entry.payload) {
             Ok((stamp, ops)) => {
-                time = Some(stamp.time.0);
+                time = Some(stamp.wall_ms());
                 for op in ops {
                     match op {
                         Ok(op) => op_says(&op, no_values, numbers, &mut lines),
@@ -221,7 +220,7 @@ fn tell_snapshot(
     let machine = machine.map_err(|error| format!("the snapshot can't be read: {error}."))?;
     let what = format!("the state in {} bytes", meta.bytes);
     print(&Line { entry: Some(meta.index), term: Some(meta.term), ..Line::of(what) });
-    for db in 0..DATABASES {
+    for db in machine.databases_in_use() {
         // At the beginning of time nothing has ended: all that the snapshot holds is told.
         let ask = |argv: &[&[u8]]| match machine.read(db, argv, UnixMillis(0), 0) {
             ReadOutcome::Reply(reply) => reply,

@@ -4,17 +4,20 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
+use std::time::Duration;
 
+use steadfast_replication::ports::Disk;
 use steadfast_server::adapters::{
-    ApplyTracker, ClientNet, Credentials, FileDisk, PeerNet, PidFile, SpillingAllocator,
-    SystemClock, SystemProcess, draw_entropy, fit_open_files, learn_memory_limit, set_up_allocator,
-    stop_signal,
+    ApplyTracker, ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator,
+    SystemClock, SystemProcess, answer_parent, daemonize, draw_entropy, fit_open_files,
+    learn_memory_limit, make_directory_private, set_process_title, set_up_allocator, stop_signal,
 };
 use steadfast_server::cli::{Command, CommandLine, server_options, server_version};
 use steadfast_server::config::{Config, LogFormat, Started};
+use steadfast_server::migration::Predecessor;
 use steadfast_server::{
-    Parts, Placement, check_tool, client_tool, cluster_tool, container, inspect_tool, logs,
-    metrics, migration, recover_tool, run,
+    Parts, Placement, RdbDirectory, check_tool, client_tool, cluster_tool, container, inspect_tool,
+    logs, metrics, migration, recover_tool, run,
 };
 use tokio::runtime::{Builder, LocalOptions};
 
@@ -23,11 +26,18 @@ const _: () = assert!(
     "the program is never built with planted bugs: leave the feature `canaries` to steadfast-sim"
 );
 
+/// A pause between scrubs that no process outlives.
+const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+
 #[global_allocator]
 static ALLOCATOR: SpillingAllocator = SpillingAllocator::new();
 
 fn main() -> ExitCode {
-    match CommandLine::of(std::env::args_os()).command {
+    let command = CommandLine::of(std::env::args_os()).command;
+    if !matches!(command, Command::Server(_) | Command::Container(_)) && has_password_argument() {
+        let _ = set_process_title("(arguments hidden)"); // a warning would change the output that scripts read
+    }
+    match command {
         Command::Cli(args) => client_tool::run(&args.words),
         Command::Check { dir } => check_tool::run(&dir),
         Command::Inspect(what) => inspect_tool::run(&what),
@@ -49,6 +59,29 @@ fn main() -> ExitCode {
         Command::Server(args) => serve(&args.words),
         Command::Completions { shell } => print(&CommandLine::completions(shell)),
         Command::Man { command } => print(&CommandLine::manual(command)),
+    }
+}
+
+/// Whether the command line of a tool holds a password, as an option or in a URI.
+fn has_password_argument() -> bool {
+    std::env::args_os().skip(1).any(|word| {
+        let word = word.to_string_lossy();
+        let is_option = ["-a", "--pass", "--from-pass"].iter().any(|name| word.starts_with(name));
+        is_option || word.contains("://") && word.contains('@')
+    })
+}
+
+/// Replaces the arguments of a server with its address, as Redis does.
+fn hide_arguments(config: &Config) {
+    let host = config.bind.split_ascii_whitespace().next().unwrap_or("*");
+    let title = match (config.port, config.tls.port) {
+        (0, 0) => format!("unixsocket:{}", config.unixsocket),
+        (0, port) | (port, _) => format!("{host}:{port}"),
+    };
+    if let Err(error) = set_process_title(&title) {
+        tracing::info!(
+            "cannot hide the command line from other users of this machine: {error}. Pass passwords in a file or in REDIS_PASSWORD"
+        );
     }
 }
 
@@ -75,7 +108,13 @@ fn serve(words: &[String]) -> ExitCode {
         _ => {}
     }
     let started = Config::start(words, &|name| std::env::var(name).ok());
-    let started = started.and_then(|Started { config, notes }| {
+    let started = started.and_then(|Started { mut config, notes, stdin }| {
+        if daemonize(&mut config, words, stdin.reveal())? {
+            return Ok(());
+        }
+        if Path::new(&config.logs.file).parent() == Some(config.dir.as_ref()) {
+            let _ = std::fs::create_dir_all(&config.dir); // opening the log file reports a failure
+        }
         logs::start(&config.logs)?;
         notes.iter().for_each(|note| tracing::info!("{note}"));
         // Who has started it reads it below; who reads the log elsewhere, or by machine, has to find it there.
@@ -89,6 +128,7 @@ fn serve(words: &[String]) -> ExitCode {
     match started {
         Ok(()) => ExitCode::SUCCESS,
         Err(text) => {
+            answer_parent(&text);
             eprintln!("steadfast: {text}");
             ExitCode::FAILURE
         }
@@ -96,13 +136,35 @@ fn serve(words: &[String]) -> ExitCode {
 }
 
 fn start(mut config: Config) -> Result<(), String> {
+    hide_arguments(&config);
     set_up_allocator();
     fit_open_files(&mut config);
     learn_memory_limit(&mut config);
     let credentials = Credentials::new(&config.tls)?;
+    migration::warn_of_dump_in_working_directory(&config);
+    if config.persistence.is_off() {
+        config.scrub_pause = NEVER; // there is nothing to read back
+        let rdb_directory = RdbDirectory::new(&config.dir, None);
+        let predecessor = migration::predecessor_in_memory(&config, &rdb_directory)?;
+        return run_on(NullDisk::default(), config, credentials, rdb_directory, predecessor);
+    }
     let disk = FileDisk::open(&config.dir)?;
+    make_directory_private(config.dir.as_ref(), config.unixsocket.as_ref());
     limit_allocator(&config, config.dir.as_ref());
-    let predecessor = migration::predecessor(&config, &disk)?;
+    let handle = disk.handle().map_err(|error| format!("cannot start: {error}"))?;
+    let rdb_directory = RdbDirectory::new(&config.dir, Some(handle));
+    let predecessor = migration::predecessor(&config, &disk, &rdb_directory)?;
+    run_on(disk, config, credentials, rdb_directory, predecessor)
+}
+
+/// Runs the node on `disk` until it ends.
+fn run_on(
+    disk: impl Disk,
+    config: Config,
+    credentials: Credentials,
+    rdb_directory: RdbDirectory,
+    predecessor: Option<Predecessor>,
+) -> Result<(), String> {
     let questions = metrics::open(&config)?;
     let _pid_file = PidFile::write(&config.pidfile);
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
@@ -111,7 +173,7 @@ fn start(mut config: Config) -> Result<(), String> {
         runtime.spawn_local(container::bury_orphans());
     }
     let seed = draw_entropy();
-    let tracker = Rc::new(ApplyTracker::new(&config.dir));
+    let tracker = Rc::new(ApplyTracker::new((!config.persistence.is_off()).then_some(&config.dir)));
     let stop = stop_signal(config.dir.clone().into());
     let parts = Parts {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),
@@ -123,6 +185,7 @@ fn start(mut config: Config) -> Result<(), String> {
         observer: tracker.clone(),
         placement: Placement::Threads,
         predecessor,
+        rdb_directory: Some(rdb_directory),
         questions,
     };
     let ended = runtime.block_on(run(config, parts, stop));

@@ -13,6 +13,7 @@ use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::mark::{self, Mark};
 use steadfast_core::pubsub::Subscriber;
 use steadfast_core::reply::Reply;
+use steadfast_core::stamp::UnixMillis;
 use steadfast_core::telling::Ran;
 use steadfast_core::touched::Touched;
 use steadfast_replication::ports::Clock;
@@ -23,8 +24,10 @@ use crate::blocking::{ENDS_WAITING, Waiting, begin_to_wait, end_waiting};
 use crate::budget::Budget;
 use crate::client::Client;
 use crate::output_limit::OutputLimits;
+use crate::permission::UserEvents;
 use crate::refusal;
 use crate::run::Observer;
+use crate::session::Session;
 use crate::shell::{Executed, Owner, fill};
 use crate::tracking::{Mail, Own, Tracking};
 
@@ -67,7 +70,7 @@ pub(crate) struct Replies<'a, C> {
     /// The entry that is being applied.
     pub(crate) index: u64,
     pub(crate) denials: Vec<Denial>,
-    pub(crate) changed: Vec<Changed>,
+    pub(crate) users: UserEvents,
     pub(crate) tracking: &'a mut Tracking,
     pub(crate) budget: &'a Budget,
     /// What the client of the request that runs is told behind its reply, of copies that are old.
@@ -119,9 +122,9 @@ impl<C: Clock> Replies<'_, C> {
         }
         if is_transaction && ticket < ENDS_WAITING {
             let took = self.now.saturating_sub(began);
-            let db = client.session.borrow().db;
+            let Session { db, exec_name, .. } = *client.session.borrow();
             let finished =
-                Finished { command: EXEC, argv: &[b"EXEC"], db, took, has_failed: false };
+                Finished { command: EXEC, argv: &[&exec_name], db, took, has_failed: false };
             self.activity.finish(&client, &finished, self.now, self.limits);
         }
         client.wrote_at.set(self.index);
@@ -228,8 +231,16 @@ impl<C: Clock> Sink for Replies<'_, C> {
         self.denials.push(denial.clone());
     }
 
-    fn user_changed(&mut self, changed: &Changed) {
-        self.changed.push(changed.clone());
+    fn user_changed(&mut self, changed: &Changed, time: UnixMillis) {
+        self.users.changed.push((changed.clone(), time));
+    }
+
+    fn user_disconnected(&mut self, name: Vec<u8>) {
+        self.users.disconnected.push(name);
+    }
+
+    fn acl_file_loaded(&mut self) {
+        self.users.is_file_loaded = true;
     }
 
     fn passed(&mut self, sequence: u64) {

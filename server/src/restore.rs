@@ -12,6 +12,7 @@ use steadfast_replication::ports::Clock;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 
+use crate::permission::UserEvents;
 use crate::reclaim::KEYS_AT_ONCE;
 use crate::refusal;
 use crate::shell::{SharedShell, Shell, fill};
@@ -139,9 +140,9 @@ impl<C: Clock> Shell<C> {
         self.process.release_memory(); // what it took to read the log and the state
         let gateways =
             self.machine.gateways().map(|(node, own)| (node, own.incarnation, own.passed));
-        let (gateways, stamp_ms) = (gateways.collect(), self.machine.last_stamp().time.0);
+        let (gateways, stamp) = (gateways.collect(), self.machine.last_stamp());
         let (index, level) = (self.machine.applied_index(), self.machine.level());
-        self.send(Intake::Restored { index, stamp_ms, level, gateways });
+        self.send(Intake::Restored { index, stamp, level, gateways });
     }
 
     fn put_in_place(&mut self, index: u64, machine: StateMachine) {
@@ -150,7 +151,8 @@ impl<C: Clock> Shell<C> {
         }
         let before = std::mem::replace(&mut self.machine, machine);
         self.replay_work.reset();
-        self.follow_users(&self.machine.users().changes_since(before.users()));
+        self.rdb_saves.note_new_state(&self.machine);
+        self.follow_users(&UserEvents::between(&before, &self.machine));
         self.close_subscribers(&before); // what was published meanwhile never comes by here
         self.outdate_copies();
         self.machine.bury(before);

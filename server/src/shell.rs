@@ -39,7 +39,9 @@ use crate::listeners::ReadsTls;
 use crate::logs;
 use crate::lookahead::Lookahead;
 use crate::pause::Pause;
+use crate::permission::UserEvents;
 use crate::process::Process;
+use crate::rdb_save::RdbSaves;
 use crate::reads::Rounds;
 use crate::refusal;
 use crate::replay_work::ReplayWork;
@@ -47,6 +49,8 @@ use crate::replies::Replies;
 use crate::restore::Restore;
 use crate::run::Observer;
 use crate::session::Consistency;
+use crate::snapshot_copies::SnapshotCopies;
+use crate::startup::Startup;
 use crate::surroundings::{LuaSurroundings, contain_read};
 use crate::tracking::{Own, Tracking};
 use crate::wishes::Wishes;
@@ -119,8 +123,9 @@ pub(crate) struct Shell<C> {
     executed: Vec<Executed>,
     /// Applied index at which a tick was last asked for.
     pub(crate) tick_asked_at: Option<u64>,
-    /// Whether this incarnation is registered in the state: from then on clients are served.
+    /// Whether this incarnation has registered and has applied its flags and files (`startup.rs`), or serves the importer.
     pub(crate) serving: bool,
+    pub(crate) startup: Startup,
     /// Whether clients may see the state (`divergence.rs`).
     pub(crate) state_health: StateHealth,
     /// The client that brings in what was here before this node (`migration/first_start.rs`): nobody else is served until it is done.
@@ -132,7 +137,9 @@ pub(crate) struct Shell<C> {
     pub(crate) known_leader: u64,
     /// A client said SHUTDOWN.
     pub(crate) shutdown_asked: bool,
-    /// A client said BGSAVE, and no snapshot has begun since.
+    pub(crate) rdb_saves: RdbSaves,
+    pub(crate) snapshot_copies: SnapshotCopies,
+    /// A snapshot was requested, and none has begun since.
     pub(crate) save_asked: bool,
     pub(crate) replay_work: ReplayWork,
     pub(crate) wishes: Wishes,
@@ -213,12 +220,15 @@ impl<C: Clock> Shell<C> {
             executed: Vec::new(),
             tick_asked_at: None,
             serving: false,
+            startup: Startup::default(),
             state_health: StateHealth::Healthy,
             importer: None,
             closing: false,
             departed: Vec::new(),
             known_leader: 0,
             shutdown_asked: false,
+            rdb_saves: RdbSaves::new(started, wall_ms),
+            snapshot_copies: SnapshotCopies::default(),
             save_asked: false,
             replay_work: ReplayWork::default(),
             wishes: Wishes::default(),
@@ -572,7 +582,7 @@ impl<C: Clock> Shell<C> {
             is_transaction: false,
             index: 0,
             denials: Vec::new(),
-            changed: Vec::new(),
+            users: UserEvents::default(),
             tracking: &mut self.tracking,
             budget: &self.budget,
             own: Own::default(),
@@ -606,10 +616,10 @@ impl<C: Clock> Shell<C> {
                 checkpoints.push(Checkpoint { index: entry.index, digest: self.machine.digest() });
             }
         }
-        let (denials, changed) = (replies.denials, replies.changed);
+        let (denials, users) = (replies.denials, replies.users);
         self.end_busy();
         self.note_denials(denials);
-        self.follow_users(&changed);
+        self.follow_users(&users);
         self.broadcast_changes();
         checkpoints.into_iter().for_each(|own| self.send(Intake::Checkpoint(own)));
     }
@@ -620,18 +630,9 @@ impl<C: Clock> Shell<C> {
         let index = self.machine.applied_index();
         let own = self.machine.gateway(self.origin.node);
         let own = own.filter(|gateway| gateway.incarnation == self.origin.incarnation);
-        // A diverged node refuses commands on its data, but must accept the RAFT commands that let its repair go on.
-        if own.is_some() && !self.serving {
-            self.serving = true;
-            self.observer.serving();
-            self.greet_early();
-            let differing = self.config.differing(self.machine.settings());
-            let users = self.config.differing_users(self.machine.users());
-            differing.iter().chain(&users).for_each(|text| tracing::warn!("{text}"));
-            tracing::info!("Ready to accept connections tcp"); // Redis's words: scripts wait for them
-        }
         let passed = own.map_or(0, |gateway| gateway.passed);
         self.send(Intake::Applied { index, passed, registered: own.is_some() });
+        self.advance_startup();
 
         for Executed { owner: (client, ticket), plan, applied, index } in
             std::mem::take(&mut self.executed)
@@ -688,8 +689,6 @@ impl<C: Clock> Shell<C> {
         }
     }
 
-    // ---- time ------------------------------------------------------------------------------------------------
-
     // ---- the end ---------------------------------------------------------------------------------------------
 
     /// Runs no further command; what is under way is finished, then the log is closed.
@@ -706,7 +705,7 @@ impl<C: Clock> Shell<C> {
     /// Once nobody waits for an answer any more. Without a quorum that is when all were told that the outcome is unknown.
     pub(crate) fn close_log(&mut self) {
         let may_close = self.closing && !self.log_closing && !self.batches.owes_answers();
-        if may_close && !self.awaits_last_snapshot() {
+        if may_close && !self.awaits_rdb_save_at_shutdown() && !self.awaits_last_snapshot() {
             self.log_closing = true;
             self.send(Intake::Shutdown);
         }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::args::Args;
 use super::expiry::Lifetime;
 use super::string::tell;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::{Expiry, Txn};
 use crate::error::{ReplyError, Result};
 use crate::number::{Extended, int_bytes, parse_double, parse_int};
@@ -18,7 +18,7 @@ pub(super) const FAMILY: Family = Family {
     commands: &[CommandSpec {
         name: "INCREX",
         arity: Arity::AtLeast(2),
-        keys: Keys::at(1),
+        keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
         flags: Flags::FAST.and(Flags::DENY_OOM),
         handler: Handler::Write(increx),
         docs: Docs {
@@ -83,7 +83,7 @@ fn increx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         Lifetime::Word if only_new_expiry => return Err(ReplyError::SYNTAX),
         _ => {}
     }
-    let mut expiry = lifetime.expiry(tx.now(), "increx", Expiry::Clear, Expiry::Keep)?;
+    let mut expiry = lifetime.expiry(tx.present(), "increx", Expiry::Clear, Expiry::Keep)?;
     let old = tx.view().string(key)?;
     let old = old.as_deref().unwrap_or(b"0");
     if is_float {

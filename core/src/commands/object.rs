@@ -2,11 +2,10 @@
 //!
 //! What it says is a function of the state, so that every replica says the same. A string's encoding follows from its bytes: which form it
 //! has in memory depends on how it came about, and is no part of the state, so one of few bytes is `embstr` (or `int`) also after APPEND.
-//! How keys were used is noted by each node for itself, and only under a policy that needs it: in a script, and without such a policy,
-//! nothing was ever idle.
+//! IDLETIME and FREQ are the exception: each node notes for itself how keys were used, so a script that all replicas run gets 0.
 
 use super::args::Args;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
 use crate::access::View;
 use crate::error::{ReplyError, Result};
 use crate::reply::Reply;
@@ -35,8 +34,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "OBJECT|ENCODING",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(encoding),
             docs: Docs {
                 summary: "Returns the internal encoding of a Redis object.",
@@ -48,8 +47,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "OBJECT|FREQ",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(freq),
             docs: Docs {
                 summary: "Returns the logarithmic access frequency counter of a Redis object.",
@@ -74,8 +73,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "OBJECT|IDLETIME",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(idletime),
             docs: Docs {
                 summary: "Returns the time since the last access to a Redis object.",
@@ -87,8 +86,8 @@ pub(super) const FAMILY: Family = Family {
         CommandSpec {
             name: "OBJECT|REFCOUNT",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(refcount),
             docs: Docs {
                 summary: "Returns the reference count of a value of a key.",

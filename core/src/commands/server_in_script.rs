@@ -1,5 +1,5 @@
-//! `INFO`, `LASTSAVE` and `WAIT` as scripts see them. A client gets these from its own node. A script runs on every replica, so it gets
-//! only values that are equal on all of them.
+//! `INFO`, `LASTSAVE`, `WAIT` and `WAITAOF` as scripts see them. A client gets these from its own node. A script runs on every replica,
+//! so it gets only values that are equal on all of them.
 
 use alloc::format;
 use alloc::string::String;
@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::args::Args;
 use super::{Arity, CommandSpec, Docs, Flags, Group, Keys, ReadHandler};
-use crate::access::{DATABASES, View};
+use crate::access::View;
 use crate::error::{ReplyError, Result};
 use crate::facts::DatabaseStats;
 use crate::number::parse_int;
@@ -22,7 +22,7 @@ pub(crate) const SERVER_COMMAND_INSTRUCTIONS: u64 = 1000;
 /// A command with its group. Both are as in the server's table, so that the same ACL rules apply.
 type Entry = (Group, CommandSpec<ReadHandler>);
 
-static COMMANDS: [Entry; 3] = [
+static COMMANDS: [Entry; 4] = [
     (Group::Server, spec("INFO", Arity::AtLeast(1), Flags::DANGEROUS.and(Flags::STALE), info)),
     (
         Group::Server,
@@ -34,6 +34,7 @@ static COMMANDS: [Entry; 3] = [
         ),
     ),
     (Group::Generic, spec("WAIT", Arity::Exactly(3), Flags::BLOCKING, wait)),
+    (Group::Generic, spec("WAITAOF", Arity::Exactly(4), Flags::BLOCKING, waitaof)),
 ];
 
 const fn spec(
@@ -56,7 +57,7 @@ type Section = (&'static str, fn(&View<'_>) -> String);
 const SECTIONS: [Section; 4] = [
     ("Server", |_| format!("redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\n")),
     ("Replication", |_| "role:master\r\nconnected_slaves:0\r\n".into()),
-    ("Cluster", |_| "cluster_enabled:1\r\n".into()),
+    ("Cluster", |_| "cluster_enabled:0\r\n".into()),
     ("Keyspace", keyspace),
 ];
 
@@ -77,16 +78,17 @@ fn keyspace(view: &View<'_>) -> String {
     let line = |db| {
         let DatabaseStats { keys, expires, avg_ttl_ms, subexpiry } =
             view.at_db(db).database_stats();
-        (keys > 0).then(|| {
-            format!("db{db}:keys={keys},expires={expires},avg_ttl={avg_ttl_ms},subexpiry={subexpiry}\r\n")
-        })
+        view.work().visit(1);
+        format!(
+            "db{db}:keys={keys},expires={expires},avg_ttl={avg_ttl_ms},subexpiry={subexpiry}\r\n"
+        )
     };
-    (0..DATABASES).filter_map(line).collect()
+    view.databases_in_use().map(line).collect()
 }
 
 /// Each node takes snapshots at its own times, but the log has saved everything up to the last entry.
 fn lastsave<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::Int((view.now().0 / 1000) as i64))
+    Ok(Reply::Int((view.present().wall_ms() / 1000) as i64))
 }
 
 /// A script cannot block, and the replicas do not agree on how many of them have acknowledged an entry.
@@ -97,4 +99,12 @@ fn wait<'a>(_: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         Some(..0) => Err(ReplyError::fixed("ERR timeout is negative")),
         Some(_) => Ok(Reply::Int(0)),
     }
+}
+
+/// Like [`wait`]: a script learns of no disk that has its writes.
+fn waitaof<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
+    if !matches!(args.int()?, 0 | 1) {
+        return Err(ReplyError::fixed("ERR value is out of range, value must between 0 and 1"));
+    }
+    Ok(Reply::Array([Reply::Int(0), wait(view, args)?].into()))
 }

@@ -1,4 +1,4 @@
-//! Streams as Redis has them in its RDB files: listpacks of up to a hundred entries, the first of which says what fields most of them have;
+//! Streams as Redis has them in its RDB files: a listpack for each node, whose first entry says what fields most of them have;
 //! then ids and counts; then groups, with what is pending and with whom. To Redis before 8.8 that is always somebody: what consumers have
 //! given back is written as if one without a name had it since the beginning of time. Whoever claims it gets it at once there, too.
 
@@ -10,12 +10,10 @@ use super::read::Reader;
 use super::write::{put_bytes, put_length, put_string};
 use super::{kind, listpack};
 use crate::budget::Budget;
-use crate::collections::{Entry, Group, Id, Stream};
+use crate::collections::{Entry, Group, Id, NodeLimits, Stream};
 use crate::number::{int_bytes, parse_int};
+use crate::stamp::{UnixMillis, WallOffset};
 
-/// Entries and bytes of a listpack: `stream-node-max-entries` and `stream-node-max-bytes`.
-const NODE_ENTRIES_MAX: usize = 100;
-const NODE_BYTES_MAX: usize = 4096;
 /// A listpack stores shared field names once, but they are processed again for each entry. This limits the bytes processed, as a multiple
 /// of the listpack's size. A listpack of no more entries than this always passes.
 const NAME_EXPANSION_MAX: usize = 1024;
@@ -31,37 +29,52 @@ const RECORD_BYTES: usize = 64;
 
 // ---- from a stream to bytes ----------------------------------------------------------------------------------------
 
-pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
-    let (mut nodes, mut count, mut node, mut bytes) = (Vec::new(), 0, Vec::new(), 0);
+pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream, wall_offset: WallOffset) {
+    let (mut nodes, mut count, mut node) = (Vec::new(), 0, Vec::new());
     let mut put_node = |node: &mut Vec<Entry<'_>>| {
-        if let Some(first) = node.first() {
-            put_bytes(&mut nodes, &raw(first.id));
-            put_bytes(&mut nodes, &packed(node));
-            count += 1;
-        }
+        count += u64::from(!node.is_empty());
+        put_entries(&mut nodes, node);
         node.clear();
     };
+    let mut starts = stream.node_starts().peekable();
     for entry in stream.range(Id::MIN, Id::MAX) {
-        let size: usize = entry.fields().map(|(name, value)| name.len() + value.len()).sum();
-        if node.len() >= NODE_ENTRIES_MAX || bytes + size > NODE_BYTES_MAX {
+        if starts.next_if(|start| *start <= entry.id).is_some() || node.len() >= NAME_EXPANSION_MAX
+        {
             put_node(&mut node);
-            bytes = 0;
         }
         node.push(entry);
-        bytes += size;
     }
     put_node(&mut node);
     out.push(kind::STREAM_LISTPACKS_2);
     put_length(out, count);
     out.append(&mut nodes);
-    let (head, first) = (stream.head(), stream.first().map_or(Id::MIN, |entry| entry.id));
-    put_length(out, stream.len() as u64);
+    let first = stream.first().map_or(Id::MIN, |entry| entry.id);
+    put_metadata(out, stream, (stream.len(), first), wall_offset);
+}
+
+/// Appends one node with these entries, if there are any.
+pub(super) fn put_entries(out: &mut Vec<u8>, entries: &[Entry<'_>]) {
+    if let Some(first) = entries.first() {
+        put_bytes(out, &raw(first.id));
+        put_bytes(out, &packed(entries));
+    }
+}
+
+/// Appends what follows the nodes of a stream that has `length` entries, the first of which has the ID `first`.
+pub(super) fn put_metadata(
+    out: &mut Vec<u8>,
+    stream: &Stream,
+    (length, first): (usize, Id),
+    wall_offset: WallOffset,
+) {
+    let head = stream.head();
+    put_length(out, length as u64);
     [head.last, first, head.deleted].iter().for_each(|id| put_id(out, *id));
     put_length(out, head.added);
     put_length(out, stream.ledger.group_count() as u64);
     for (name, group) in stream.ledger.groups() {
         put_string(out, &name);
-        put_group(out, stream, &group);
+        put_group(out, stream, &group, wall_offset);
     }
 }
 
@@ -104,14 +117,16 @@ fn packed(entries: &[Entry<'_>]) -> Vec<u8> {
     out.finish()
 }
 
-fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group) {
+fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group, wall_offset: WallOffset) {
     let ledger = &stream.ledger;
+    let wall = |at| wall_offset.to_wall(UnixMillis(at));
     put_id(out, group.last);
     put_length(out, group.read.unwrap_or(UNKNOWN));
     put_length(out, ledger.pending_count(group) as u64);
     for pending in ledger.pending_from(group, Id::MIN) {
         out.extend_from_slice(&raw(pending.id));
-        out.extend_from_slice(&pending.at.to_le_bytes());
+        let at = if pending.is_given_back() { pending.at } else { wall(pending.at) };
+        out.extend_from_slice(&at.to_le_bytes());
         put_length(out, pending.deliveries);
     }
     let given_back: Vec<Id> = ledger.given_back(group).collect();
@@ -121,7 +136,7 @@ fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group) {
     put_length(out, (ledger.consumer_count(group) + usize::from(is_made_up)) as u64);
     for (name, consumer) in made_up.into_iter().chain(consumers) {
         put_string(out, name);
-        out.extend_from_slice(&consumer.map_or(0, |consumer| consumer.seen).to_le_bytes());
+        out.extend_from_slice(&consumer.map_or(0, |consumer| wall(consumer.seen)).to_le_bytes());
         let owned = consumer.iter().flat_map(|consumer| ledger.owned(consumer, Id::MIN));
         let more = given_back.iter().copied().filter(|_| name.is_empty());
         let ids: Vec<Id> = owned.chain(more).collect();
@@ -133,7 +148,11 @@ fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group) {
 // ---- from bytes to a stream ----------------------------------------------------------------------------------------
 
 /// Reads a stream of this type; none if it is none.
-pub(super) fn read_stream(from: &mut Reader<'_, '_>, kind: u8) -> Option<Stream> {
+pub(super) fn read_stream(
+    from: &mut Reader<'_, '_>,
+    kind: u8,
+    wall_offset: WallOffset,
+) -> Option<Stream> {
     let (mut stream, mut last_added) = (Stream::default(), Id::MIN);
     for _ in 0..from.count()? {
         let first = of_raw(from.string()?.as_ref().try_into().ok()?);
@@ -150,7 +169,7 @@ pub(super) fn read_stream(from: &mut Reader<'_, '_>, kind: u8) -> Option<Stream>
     }
     stream.set_head(head);
     for _ in 0..from.count()? {
-        read_group(from, &mut stream, kind)?;
+        read_group(from, &mut stream, kind, wall_offset)?;
     }
     Some(stream)
 }
@@ -182,6 +201,7 @@ fn add_packed(
     (number(word()?)? == 0).then_some(())?;
     let name_bytes: usize = names.iter().map(|name| name.len()).sum();
     let mut expansions_left = NAME_EXPANSION_MAX.saturating_mul(bytes.len()) / name_bytes.max(1);
+    let mut limits = NodeLimits::NEW_NODE;
     for _ in 0..count {
         let flags = number(word()?)?;
         let (ms, seq) = (number(word()?)? as u64, number(word()?)? as u64);
@@ -208,17 +228,24 @@ fn add_packed(
         (id > last && !words.is_empty()).then_some(())?;
         last = id;
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-        let before = stream.entries().bytes();
+        let stored = |stream: &Stream| stream.entries().bytes() + stream.ledger.records().bytes();
+        let before = stored(stream);
         budget
             .admits_briefly(2 * words.iter().map(|word| word.len()).sum::<usize>())
             .then_some(())?;
-        stream.append(id, &words);
-        budget.admits_element(stream.entries().bytes() - before, 1).then_some(())?;
+        stream.add(id, &words, core::mem::replace(&mut limits, NodeLimits::NONE));
+        budget.admits_element(stored(stream).saturating_sub(before), 1).then_some(())?;
     }
     entries.next()?.is_none().then_some(last)
 }
 
-fn read_group(from: &mut Reader<'_, '_>, stream: &mut Stream, kind: u8) -> Option<()> {
+fn read_group(
+    from: &mut Reader<'_, '_>,
+    stream: &mut Stream,
+    kind: u8,
+    wall_offset: WallOffset,
+) -> Option<()> {
+    let log_time = |at| wall_offset.to_log(at).0;
     let (name, last) = (from.string()?, id(from)?);
     let read = match kind {
         kind::STREAM_LISTPACKS => stream.added_up_to(last),
@@ -243,8 +270,8 @@ fn read_group(from: &mut Reader<'_, '_>, stream: &mut Stream, kind: u8) -> Optio
         from.budget.admits_element(name.len() + RECORD_BYTES, 3).then_some(())?;
         let is_made_up = name.is_empty() && seen == 0;
         let consumer = (!is_made_up).then(|| {
-            let mut consumer = stream.ledger.add_consumer(&group, &name, seen);
-            consumer.active = active;
+            let mut consumer = stream.ledger.add_consumer(&group, &name, log_time(seen));
+            consumer.active = active.map(log_time);
             stream.ledger.set_consumer(&name, &consumer);
             consumer
         });
@@ -259,7 +286,7 @@ fn read_group(from: &mut Reader<'_, '_>, stream: &mut Stream, kind: u8) -> Optio
     }
     // Who had what first in a millisecond is not written: it is in the order of ids from now on.
     for (id, (consumer, at, deliveries)) in owned {
-        stream.ledger.deliver(&consumer, id, at, deliveries);
+        stream.ledger.deliver(&consumer, id, log_time(at), deliveries);
     }
     pending.is_empty().then_some(())
 }

@@ -8,19 +8,19 @@ use alloc::vec::Vec;
 
 use super::value::Reading;
 use super::{MAGIC, SnapshotError, VERSION};
-use crate::access::DATABASES;
 use crate::acl::Users;
 use crate::canary::{Canary, is_planted};
 use crate::deletions::Deletions;
+use crate::eviction::TtlClass;
 use crate::functions::Library;
 use crate::gateway::{Dropped, Gateway};
 use crate::hash::SLOTS;
 use crate::machine::{GatewayState, StateMachine};
 use crate::pubsub::{Kind, Subscriber};
-use crate::rdb;
+use crate::rdb::{self, DeferredValue};
 use crate::record::{Item, NEVER, Record, Value, tag};
 use crate::script::sha1_hex;
-use crate::stamp::{Stamp, UnixMillis};
+use crate::stamp::{Stamp, UnixMillis, WallOffset};
 use crate::waiters::{Source, Waiter};
 use crate::xxh3::xxh3_64;
 
@@ -90,8 +90,25 @@ pub struct Dumped {
     pub key: Vec<u8>,
     /// When it ends, in milliseconds of Unix time; none if it does not.
     pub expires_at: Option<u64>,
-    /// The value, as RESTORE takes it.
+    /// The value or a part of it, as `part` says.
     pub payload: Vec<u8>,
+    /// How much of the value the payload holds.
+    pub part: DumpedPart,
+}
+
+/// How much of a value a [`Dumped`] holds. A large value that spans several sections of a snapshot comes in parts.
+#[derive(Debug)]
+pub enum DumpedPart {
+    /// The whole value, as RESTORE takes it.
+    Whole,
+    /// The RDB type and the beginning of the value.
+    First,
+    /// The next bytes of the value that began last. The key is left empty.
+    Next,
+    /// A block of the next `Deferred` value, which the caller must keep. The key is left empty.
+    Block,
+    /// A value that is written from the blocks that came before it. The payload is empty.
+    Deferred(Box<DeferredValue>),
 }
 
 /// How far a snapshot was read.
@@ -239,6 +256,10 @@ fn small_section(
         12 => deletions_section(machine, body)?,
         14 => users_section(machine, body)?,
         15 => library_section(machine, body)?,
+        19 => {
+            let gateway = machine.gateways.get_mut(&body.u64()?).ok_or(OUT_OF_ORDER)?;
+            gateway.start_record = body.0.to_vec();
+        }
         _ => return Err(SnapshotError::Damaged("a section of unknown kind")),
     }
     Ok(())
@@ -254,7 +275,9 @@ fn check_head(head: &[u8]) -> Result<(), SnapshotError> {
 
 fn machine_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<(), SnapshotError> {
     machine.applied = body.u64()?;
-    machine.stamp = Stamp { time: UnixMillis(body.u64()?), seed: body.u64()? };
+    let (time, seed) = (UnixMillis(body.u64()?), body.u64()?);
+    machine.stamp = Stamp { time, seed, wall_offset: WallOffset(body.u64()? as i64) };
+    machine.keyspace.accesses.tell_time(time.0); // the keys count as last used then
     machine.cluster_id = body.number(16)?;
     let revision = body.u64()?;
     machine.keyspace.revision = if is_planted(Canary::SnapshotLacksTokens) { 0 } else { revision };
@@ -268,7 +291,7 @@ fn machine_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<()
 }
 
 fn settings_section(machine: &mut StateMachine, body: &Body<'_>) -> Result<(), SnapshotError> {
-    let mut settings = *machine.settings();
+    let mut settings = machine.settings().clone();
     if !settings.read(body.0) {
         return Err(SnapshotError::Damaged("a setting of unknown number"));
     }
@@ -303,12 +326,14 @@ fn gateway_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<()
     let (incarnation, passed) = (body.u64()?, body.u64()?);
     let state = GatewayState { incarnation, passed };
     let (flags, room_bytes) = (body.number(1)?, body.u64()?);
+    let away_since = if flags & 2 == 0 { None } else { Some(UnixMillis(body.u64()?)) };
     let length = body.number(4)? as usize;
     let announced = core::str::from_utf8(body.take(length)?)
         .map_err(|_| SnapshotError::Damaged("an address that is no text"))?;
     let (announced, joined) = (String::from(announced), body.0.to_vec());
-    let (dropped, is_away) = (Dropped::of_flags(flags as u8), flags & 2 != 0);
-    let gateway = Gateway { state, announced, room_bytes, joined, dropped, is_away };
+    let dropped = Dropped::of_flags(flags as u8);
+    let gateway =
+        Gateway { room_bytes, joined, dropped, away_since, ..Gateway::new(state, announced) };
     machine.gateways.insert(node, gateway);
     Ok(())
 }
@@ -350,12 +375,7 @@ fn words(body: &mut Body<'_>) -> Result<Vec<Box<[u8]>>, SnapshotError> {
 }
 
 fn database(body: &mut Body<'_>) -> Result<usize, SnapshotError> {
-    let db = body.number(1)? as usize;
-    if db < DATABASES {
-        Ok(db)
-    } else {
-        Err(SnapshotError::Damaged("a database that does not exist"))
-    }
+    Ok(body.number(2)? as usize)
 }
 
 fn database_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<(), SnapshotError> {
@@ -395,12 +415,19 @@ impl Items<'_> {
         let Some(dumped) = &mut self.dumped else {
             return self.machine.keyspace.restore_item(db, slot, &key, record);
         };
-        let now = self.machine.last_stamp().time.0;
+        let now = self.machine.last_stamp().now();
         let item = Item { key: key.into(), record };
-        if item.as_ref().record.is_live(now) {
+        if item.as_ref().record.is_live(now.time.0) {
             let expires_at = Some(item.record.expires_at).filter(|at| *at != NEVER);
+            let expires_at = expires_at.map(|at| now.wall_offset.to_wall(UnixMillis(at)));
             let payload = rdb::dump(&item.record.value, now);
-            dumped.push(Dumped { db, key: item.key.into(), expires_at, payload });
+            dumped.push(Dumped {
+                db,
+                key: item.key.into(),
+                expires_at,
+                payload,
+                part: DumpedPart::Whole,
+            });
         }
         true
     }
@@ -415,13 +442,58 @@ struct CutItem {
     /// All but its value.
     record: Record,
     value: Reading,
+    /// The value's tag, and its length in bytes or elements.
+    tag: u8,
+    length: usize,
+    /// Whether a part of the value has been dumped.
+    has_dumped_part: bool,
 }
 
 impl CutItem {
+    /// Dumps what has been read of a value that is too large for one section. False if the value is not dumped in parts.
+    fn dump_part(&mut self, items: &mut Items<'_>) -> bool {
+        let Some(dumped) = &mut items.dumped else { return false };
+        let (now, is_whole) = (items.machine.last_stamp().now(), self.value.is_whole());
+        if is_whole && !self.has_dumped_part {
+            return false;
+        }
+        let mut parts = Vec::new();
+        if let Some(head) = rdb::parts::head(self.tag, self.length) {
+            let is_first = !self.has_dumped_part;
+            let (mut payload, part) =
+                if is_first { (head, DumpedPart::First) } else { (Vec::new(), DumpedPart::Next) };
+            self.value.drain(self.tag, &mut payload);
+            parts.push((payload, part));
+        } else if let Some(deferred) = self.value.defer(now) {
+            let blocks = deferred.iter_mut().flat_map(|value| value.take_blocks(is_whole));
+            parts.extend(blocks.map(|block| (block, DumpedPart::Block)));
+            parts.extend(
+                deferred
+                    .take_if(|_| is_whole)
+                    .map(|value| (Vec::new(), DumpedPart::Deferred(value))),
+            );
+        } else {
+            return false;
+        }
+        self.has_dumped_part = true;
+        let expires_at = Some(self.record.expires_at).filter(|at| *at != NEVER);
+        let expires_at = expires_at.map(|at| now.wall_offset.to_wall(UnixMillis(at)));
+        for (payload, part) in parts.into_iter().filter(|_| self.record.expires_at > now.time.0) {
+            let has_key = matches!(part, DumpedPart::First | DumpedPart::Deferred(_));
+            let key = if has_key { self.key.clone() } else { Vec::new() };
+            dumped.push(Dumped { db: self.db, key, expires_at, payload, part });
+        }
+        true
+    }
+
     /// Puts an item in its place whose value is whole; answers one that is not.
     fn settle(mut self, items: &mut Items<'_>) -> Result<Option<Self>, SnapshotError> {
+        let is_dumped = self.dump_part(items);
         if !self.value.is_whole() {
             return Ok(Some(self));
+        }
+        if is_dumped {
+            return Ok(None);
         }
         self.record.value = self.value.finish()?;
         let restored = items.put(self.db, self.slot, self.key, self.record);
@@ -448,15 +520,18 @@ fn slot_section(
             expires_at = NEVER;
         }
         let kind = body.number(1)? as u8;
-        let (is_lock, kind) = (kind & tag::LOCK != 0, kind & !tag::LOCK);
+        let class = if kind & tag::LOCK == 0 { 0 } else { body.number(1)? as u8 };
+        let (lock_ttl, kind) = (TtlClass::from_byte(class), kind & !tag::LOCK);
         let (key, length) = (body.number(4)? as usize, body.number(4)? as usize);
         let first = if tag::NUMBERED.contains(&kind) { body.u64()? as i64 } else { 0 };
         let mut value = Reading::new(kind, length, first)?;
         let key = body.take(key)?.to_vec();
         body.0 = value.feed(body.0)?;
         let value_to_come = Value::string(b"");
-        let record = Record { value: value_to_come, expires_at, changed, granted, is_lock };
-        let cut = CutItem { db, slot, key, record, value }.settle(items)?;
+        let record = Record { value: value_to_come, expires_at, changed, granted, lock_ttl };
+        let item =
+            CutItem { db, slot, key, record, value, tag: kind, length, has_dumped_part: false };
+        let cut = item.settle(items)?;
         if cut.is_some() {
             return Ok(cut);
         }

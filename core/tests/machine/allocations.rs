@@ -29,7 +29,7 @@ const ELEMENTS: usize = 16_000;
 const LONG_BYTES: usize = 400_000;
 const REPEATS: usize = 6000;
 /// The database that keeps the original of each large value.
-const ORIGINALS: u8 = 9;
+const ORIGINALS: u16 = 9;
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
@@ -158,7 +158,7 @@ impl Bench {
         world.sequence += 2;
         world.entry(&[encode_parcel(NODE, 1, world.sequence - 1, Part::More, request)]);
         let last = encode_parcel(NODE, 1, world.sequence, Part::Last, &[]);
-        let entry = encode_entry(Stamp { time: UnixMillis(world.now), seed: 1 }, [&*last]);
+        let entry = encode_entry(Stamp::new(UnixMillis(world.now), 1), [&*last]);
         let machine = &mut world.machine;
         let (index, before) =
             (machine.applied_index() + 1, (machine.revision(), machine.used_bytes()));

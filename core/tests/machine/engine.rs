@@ -1,7 +1,6 @@
 //! The state machine's promises one by one, over its public border: time, expiry, WATCH, gateways, containment.
 //! Laws over random commands: `laws.rs`.
 
-use steadfast_core::access::DATABASES;
 use steadfast_core::entry::{
     EntryError, Part, decode_op, encode_away, encode_bootstrap, encode_entry, encode_level,
     encode_parcel, encode_register, encode_retire, encode_tick, push_command,
@@ -55,7 +54,7 @@ fn an_unreadable_entry_changes_nothing() {
             encode_parcel(NODE, 1, 1, Part::Whole, &batch(0, &[words("SET a 1")])),
             encode_parcel(NODE, 1, 2, Part::Whole, &bad),
         ];
-        let stamp = Stamp { time: UnixMillis(START + 9), seed: 0 };
+        let stamp = Stamp::new(UnixMillis(START + 9), 0);
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
         let mut heard = Heard::default();
         assert_eq!(world.machine.apply(2, &payload, &mut world.net, &mut heard), Err(why));
@@ -71,7 +70,7 @@ fn an_unreadable_batch_in_parts_stops_the_machine() {
     let mut world = World::new();
     world.entry(&[encode_parcel(NODE, 1, 1, Part::More, b"nonsense")]);
     let last = encode_parcel(NODE, 1, 2, Part::Last, b"nonsense");
-    let stamp = Stamp { time: UnixMillis(START), seed: 0 };
+    let stamp = Stamp::new(UnixMillis(START), 0);
     let payload = encode_entry(stamp, [&last[..]]);
     let tick = encode_tick();
     for payload in [payload, encode_entry(stamp, [&tick[..]])] {
@@ -629,7 +628,7 @@ fn figures_follow_the_state() {
     assert_eq!((stats.keys, stats.expires, stats.avg_ttl_ms), (3, 2, 200));
     assert!(world.machine.used_bytes() > empty);
     world.say("SWAPDB 0 15");
-    assert_eq!(world.machine.database_stats(DATABASES - 1).keys, 3);
+    assert_eq!(world.machine.database_stats(15).keys, 3);
     assert_eq!(world.machine.next_deadline(), Some(UnixMillis(START + 100)));
     world.say("FLUSHALL");
     assert_eq!(world.machine.used_bytes(), empty);

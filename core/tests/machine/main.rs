@@ -6,13 +6,16 @@ mod acl;
 mod allocations;
 mod budgets;
 mod coverage;
+mod databases;
 mod differential;
 mod engine;
 mod events;
 mod eviction;
+mod eviction_protection;
 mod judge;
 mod laws;
 mod memory;
+mod min_replicas;
 mod no_ops;
 mod programs;
 mod pubsub;
@@ -25,6 +28,7 @@ mod table;
 mod touched;
 mod twins;
 mod waiting;
+mod wall_time;
 mod work;
 
 // These modules are shared with other test binaries.

@@ -17,7 +17,7 @@ use steadfast_core::reply::Reply;
 use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost, Surroundings};
 use steadfast_core::script_monitor::ScriptMonitor;
 use steadfast_core::settings::Settings;
-use steadfast_core::stamp::{Stamp, UnixMillis};
+use steadfast_core::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::touched::Touched;
 
 /// The node whose gateway the tests drive.
@@ -233,12 +233,12 @@ pub fn words(line: &str) -> Words {
 }
 
 /// A batch of commands in one database, all of one client.
-pub fn batch(db: u8, commands: &[Words]) -> Vec<u8> {
+pub fn batch(db: u16, commands: &[Words]) -> Vec<u8> {
     batch_of(CLIENT, db, commands)
 }
 
 /// The same of the client of this id.
-pub fn batch_of(client: u64, db: u8, commands: &[Words]) -> Vec<u8> {
+pub fn batch_of(client: u64, db: u16, commands: &[Words]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for command in commands {
         let argv: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
@@ -259,6 +259,8 @@ pub struct World {
     pub machine: StateMachine,
     pub net: Net,
     pub now: u64,
+    /// Wall time minus log time in the next stamps.
+    pub wall_offset: i64,
     pub sequence: u64,
     pub deaf: bool,
 }
@@ -272,10 +274,15 @@ impl World {
     /// The same with an interpreter of the test's choice.
     pub fn with(net: Net) -> Self {
         let mut world = Self { net, ..Self::empty() };
+        world.bootstrap();
+        world
+    }
+
+    /// Applies the first entry of a cluster.
+    pub fn bootstrap(&mut self) {
         let ops =
             [encode_bootstrap(0xC1, [11, 22], &Settings::default()), encode_register(NODE, 1, "")];
-        world.entry(&ops);
-        world
+        self.entry(&ops);
     }
 
     /// A machine that has applied nothing.
@@ -284,6 +291,7 @@ impl World {
             machine: StateMachine::new(),
             net: Net::default(),
             now: START,
+            wall_offset: 0,
             sequence: 0,
             deaf: false,
         }
@@ -297,6 +305,7 @@ impl World {
             machine,
             net: Net::around(self.net.make),
             now: self.now,
+            wall_offset: self.wall_offset,
             sequence: self.sequence,
             deaf: self.deaf,
         }
@@ -315,7 +324,8 @@ impl World {
     /// Applies the next entry with this stamp time.
     pub fn stamped(&mut self, time: u64, ops: &[Vec<u8>]) -> (Heard, Applied) {
         let index = self.machine.applied_index() + 1;
-        let stamp = Stamp { time: UnixMillis(time), seed: time ^ 0x5eed };
+        let wall_offset = WallOffset(self.wall_offset);
+        let stamp = Stamp { time: UnixMillis(time), seed: time ^ 0x5eed, wall_offset };
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
         let mut heard = Heard { deaf: self.deaf, ..Heard::default() };
         let applied = self
@@ -334,7 +344,7 @@ impl World {
     }
 
     /// Applies commands as one batch in one entry.
-    pub fn run(&mut self, db: u8, commands: &[Words]) -> Heard {
+    pub fn run(&mut self, db: u16, commands: &[Words]) -> Heard {
         let parcel = self.parcel(&batch(db, commands));
         self.entry(&[parcel])
     }
@@ -376,7 +386,7 @@ impl World {
     }
 
     /// Applies a transaction.
-    pub fn exec(&mut self, watched: &[Watched], calls: &[(u8, Words)]) -> String {
+    pub fn exec(&mut self, watched: &[Watched], calls: &[(u16, Words)]) -> String {
         let mut bytes = Vec::new();
         push_transaction(&mut bytes, CLIENT, NO_LIMIT, watched, calls);
         let parcel = self.parcel(&bytes);

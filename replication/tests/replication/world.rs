@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_core::entry::{self, Op, Part};
 use steadfast_core::settings::Settings;
+use steadfast_core::stamp::Stamp;
 use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::driver::{self, OpenError, ReplicationConfig};
 use steadfast_replication::event::{Input, Output};
@@ -25,6 +26,7 @@ use steadfast_replication::gateway::{
 };
 use steadfast_replication::node::{Node, NodeConfig};
 use steadfast_replication::ports::{Clock, Net};
+use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{Copies, Damage, Fsync, LogConfig};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
@@ -42,7 +44,6 @@ pub fn node_config(node_id: u64) -> NodeConfig {
         heartbeat_ticks: 2,
         tick: Duration::from_millis(30),
         lease_reads: true,
-        max_clock_jump: Duration::from_secs(366 * 24 * 3600),
         session_time: Duration::from_secs(20),
         settings: Settings::default(),
         users: Vec::new(),
@@ -290,8 +291,8 @@ impl Clock for TestClock {
         self.0.elapsed()
     }
 
-    fn wall_ms(&self) -> u64 {
-        1_700_000_000_000 + self.0.elapsed().as_millis() as u64
+    fn wall_us(&self) -> u64 {
+        1_700_000_000_000_000 + self.0.elapsed().as_micros() as u64
     }
 }
 
@@ -348,7 +349,7 @@ impl Machine {
     fn restored(&self) -> Intake {
         let gateways = self.gateways.iter().map(|(node, (inc, passed))| (*node, *inc, *passed));
         let gateways = gateways.collect();
-        Intake::Restored { index: self.index, stamp_ms: 0, level: 1, gateways }
+        Intake::Restored { index: self.index, stamp: Stamp::default(), level: 1, gateways }
     }
 
     pub fn encode(&self) -> Bytes {
@@ -412,6 +413,11 @@ pub struct Running {
     tasks: Vec<JoinHandle<()>>,
 }
 
+/// The cluster secret that nodes are configured with, unless a test says otherwise.
+pub fn secret() -> ClusterSecret {
+    ClusterSecret::parse("the secret of the tests").expect("it is one value")
+}
+
 /// Settings for tests: small segments and snapshots.
 pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
     let member = |id: &u64| Member { id: *id, host: format!("node-{id}"), port: *id as u16 };
@@ -419,6 +425,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         node_id: id,
         members: members.iter().map(member).collect(),
         joins: false,
+        secret: secret(),
         announced: String::new(),
         log: LogConfig {
             segment_bytes: 64 << 10,
@@ -439,7 +446,6 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         election_ticks: 14,
         heartbeat_ticks: 2,
         lease_reads: true,
-        max_clock_jump: Duration::from_secs(366 * 24 * 3600),
         session_time: Duration::from_secs(20),
         settings: Settings::default(),
         users: Vec::new(),

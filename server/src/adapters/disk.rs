@@ -1,8 +1,8 @@
 //! The data directory as files, held by one process at a time.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -11,9 +11,10 @@ use std::time::Duration;
 use rustix::fs::Dir;
 use steadfast_replication::ports::{self, Clock};
 
+use super::private_files::{DIRECTORY_MODE, private_file};
 #[cfg(target_os = "linux")]
 use super::readers::{GRACE, Readers};
-use super::{SystemClock, draw_entropy};
+use super::{SystemClock, fill_entropy};
 
 /// A directory of files.
 #[derive(Debug)]
@@ -65,9 +66,8 @@ impl FileDisk {
                  or choose another --dir."
             )
         };
-        make(path).map_err(|error| unusable(&error))?;
-        let lock =
-            OpenOptions::new().create(true).truncate(false).write(true).open(path.join(LOCK));
+        make(path, DIRECTORY_MODE).map_err(|error| unusable(&error))?;
+        let lock = private_file().create(true).truncate(false).open(path.join(LOCK));
         let lock = lock.map_err(|error| unusable(&error))?;
         Self::locked(path, Some(lock), true, &unusable)
     }
@@ -85,6 +85,15 @@ impl FileDisk {
             lock => lock.ok(),
         };
         Self::locked(path, lock, false, &unusable)
+    }
+
+    /// Opens a data directory for reading, even if a node is running on it. Only files that are replaced atomically can be trusted.
+    ///
+    /// # Errors
+    /// It is not there, or cannot be read.
+    pub fn unlocked(directory: &str) -> Result<Self, String> {
+        Self::of(Path::new(directory), None, false)
+            .map_err(|error| format!("cannot read the data directory {directory}: {error}."))
     }
 
     fn locked(
@@ -117,6 +126,14 @@ impl FileDisk {
         })
     }
 
+    /// Another handle of the open directory, for syncing it.
+    ///
+    /// # Errors
+    /// The process has too many open files.
+    pub fn handle(&self) -> io::Result<File> {
+        self.synced.try_clone()
+    }
+
     fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
@@ -129,14 +146,14 @@ impl FileDisk {
 
 /// Makes a directory and those above it that are missing. Each name is durable when this returns: a directory that a power cut
 /// took away would be taken for a new one.
-fn make(path: &Path) -> io::Result<()> {
+fn make(path: &Path, mode: u32) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
     let above = path.parent().filter(|above| !above.as_os_str().is_empty());
     let above = above.unwrap_or_else(|| Path::new("."));
-    make(above)?;
-    match fs::create_dir(path) {
+    make(above, 0o777)?;
+    match DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
         _ => File::open(above)?.sync_all(),
     }
@@ -180,8 +197,10 @@ fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-fn draw_id() -> u128 {
-    u128::from(draw_entropy()) << 64 | u128::from(draw_entropy())
+pub(super) fn draw_id() -> u128 {
+    let mut bytes = [0; 16];
+    fill_entropy(&mut bytes).expect("the system has entropy, or the start would have failed");
+    u128::from_le_bytes(bytes)
 }
 
 impl ports::Disk for FileDisk {
@@ -192,7 +211,7 @@ impl ports::Disk for FileDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<OpenedFile> {
-        self.opened_as(name, OpenOptions::new().read(true).write(true).create_new(true))
+        self.opened_as(name, private_file().read(true).create_new(true))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {

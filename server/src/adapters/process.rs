@@ -1,14 +1,14 @@
 //! What Linux tells of this process. Elsewhere nothing is known.
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 
-use super::{allocator, disk, watchdog};
-use crate::process::{Process, Usage};
+use super::{allocator, disk, service, watchdog};
+use crate::process::{Process, StopCause, Usage};
 
 /// The process that this is.
 #[derive(Debug, Clone, Copy, Default)]
@@ -18,6 +18,9 @@ pub struct SystemProcess;
 const USER_TIME: usize = 11;
 const SYSTEM_TIME: usize = 12;
 const RESIDENT_PAGES: usize = 21;
+
+/// How often a sleep checks for SIGTERM.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Process for SystemProcess {
     fn usage(&self) -> Usage {
@@ -44,7 +47,21 @@ impl Process for SystemProcess {
         allocator::release_memory();
     }
 
+    fn report_ready(&self) {
+        service::report_ready();
+    }
+
+    fn sleep(&self, duration: Duration) {
+        let began = Instant::now();
+        while let Some(left) = duration.checked_sub(began.elapsed())
+            && !self.is_stop_requested()
+        {
+            std::thread::sleep(left.min(STOP_CHECK_INTERVAL));
+        }
+    }
+
     fn request_stop(&self) {
+        watchdog::STOP_CAUSE.get_or_init(|| StopCause::ShutdownNosave);
         if let Err(error) = kill_process(getpid(), Signal::TERM) {
             tracing::error!(
                 "cannot shut down, because sending SIGTERM to this process failed: {error}"
@@ -54,6 +71,10 @@ impl Process for SystemProcess {
 
     fn is_stop_requested(&self) -> bool {
         watchdog::has_received_signal()
+    }
+
+    fn stop_cause(&self) -> Option<StopCause> {
+        watchdog::STOP_CAUSE.get().copied()
     }
 }
 

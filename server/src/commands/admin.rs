@@ -2,6 +2,7 @@
 
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 use steadfast_core::error::ReplyError;
+use steadfast_core::number::parse_int;
 use steadfast_core::reply::Reply;
 use steadfast_core::{glob, settings};
 
@@ -9,9 +10,13 @@ use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
 use crate::awaiting::Awaited;
-use crate::refusal;
+use crate::config::Config;
+use crate::config::users::UNKNOWN_PASSWORD;
 use crate::session::Session;
 use crate::settings::asked;
+
+/// The highest argument of FENCEFLOOR. It leaves room for all later tokens.
+const TOKEN_FLOOR_MAX: i64 = 1 << 62;
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
     group: Group::Server,
@@ -36,7 +41,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: Flags::ADMIN,
             handler: Plain(bgsave),
             docs: Docs {
-                summary: "Asynchronously saves this node's state as a snapshot.",
+                summary: "Asynchronously writes this node's data to the RDB file.",
                 syntax: "[SCHEDULE]",
                 since: "1.0.0",
                 complexity: "O(1)",
@@ -60,7 +65,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CONFIG|RESETSTAT",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: Flags::ADMIN
+                .and(Flags::STALE)
+                .and(Flags::REQUEST_ALL_NODES)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(config_resetstat),
             docs: Docs {
                 summary: "Resets the server's statistics.",
@@ -73,7 +81,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CONFIG|REWRITE",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: Flags::ADMIN
+                .and(Flags::STALE)
+                .and(Flags::REQUEST_ALL_NODES)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(config_rewrite),
             docs: Docs {
                 summary: "Persists the effective configuration to file.",
@@ -86,7 +97,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CONFIG|SET",
             arity: Arity::AtLeast(4),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: Flags::ADMIN
+                .and(Flags::STALE)
+                .and(Flags::REQUEST_ALL_NODES)
+                .and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(config_set),
             docs: Docs {
                 summary: "Sets configuration parameters in-flight.",
@@ -96,10 +110,27 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             },
         },
         CommandSpec {
+            name: "FENCEFLOOR",
+            arity: Arity::Exactly(2),
+            keys: Keys::None,
+            flags: Flags::ADMIN.and(Flags::NO_MULTI),
+            handler: LocalHandler::Logged(fence_floor),
+            docs: Docs {
+                summary: "Makes all later fencing tokens higher than this one.",
+                syntax: "token",
+                since: "0.1.0",
+                complexity: "O(1)",
+            },
+        },
+        CommandSpec {
             name: "INFO",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::DANGEROUS.and(Flags::STALE),
+            flags: Flags::DANGEROUS
+                .and(Flags::STALE)
+                .and(Flags::NONDETERMINISTIC)
+                .and(Flags::REQUEST_ALL_SHARDS)
+                .and(Flags::RESPONSE_SPECIAL),
             handler: Plain(info),
             docs: Docs {
                 summary: "Returns information and statistics about the server.",
@@ -112,10 +143,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "LASTSAVE",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::FAST).and(Flags::STALE),
+            flags: Flags::ADMIN.and(Flags::FAST).and(Flags::STALE).and(Flags::NONDETERMINISTIC),
             handler: Plain(lastsave),
             docs: Docs {
-                summary: "Returns the Unix timestamp of this node's last snapshot.",
+                summary: "Returns the Unix timestamp of the last successful save of the RDB file.",
                 syntax: "",
                 since: "1.0.0",
                 complexity: "O(1)",
@@ -126,9 +157,9 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             arity: Arity::Exactly(1),
             keys: Keys::None,
             flags: Flags::ADMIN.and(Flags::NO_MULTI),
-            handler: LocalHandler::Await(|_| Ok(Awaited::Snapshot)),
+            handler: LocalHandler::Await(|_| Ok(Awaited::Save)),
             docs: Docs {
-                summary: "Saves this node's state as a snapshot, and answers when it is on the disk.",
+                summary: "Writes this node's data to the RDB file, and answers when it is on the disk.",
                 syntax: "",
                 since: "1.0.0",
                 complexity: "O(N) where N is the total number of keys",
@@ -160,17 +191,13 @@ fn bgrewriteaof(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Local
 
 /// <https://redis.io/docs/latest/commands/bgsave/>. Nothing that was acknowledged depends on it: the log holds that.
 fn bgsave(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let scheduled = match argv.get(1..).unwrap_or_default() {
-        [] => false,
-        [word] if word.eq_ignore_ascii_case(b"SCHEDULE") => true,
+    match argv.get(1..).unwrap_or_default() {
+        [] => {}
+        // Redis needs SCHEDULE while it rewrites its append-only file. A save always waits for a snapshot in progress.
+        [word] if word.eq_ignore_ascii_case(b"SCHEDULE") => {}
         _ => return Err(ReplyError::SYNTAX).into(),
-    };
-    if node.is_saving() && !scheduled {
-        return Err(refusal::SAVING_ALREADY).into();
     }
-    node.save();
-    let text = if scheduled { "Background saving scheduled" } else { "Background saving started" };
-    LocalOutcome::Reply(Reply::Status(text.as_bytes().into()))
+    node.save_rdb().map(|()| Reply::status("Background saving started")).into()
 }
 
 fn config_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
@@ -179,8 +206,16 @@ fn config_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loca
     if let Err(error) = patterns.iter().try_for_each(|pattern| glob::check(pattern)) {
         return Err(error).into();
     }
-    let found = node.config().matching(shared, patterns);
-    let pair = |(name, value): (&str, String)| (Reply::bulk_owned(name), Reply::bulk_owned(value));
+    let mut found = node.config().matching(shared, patterns);
+    if let Some((_, value)) = found.iter_mut().find(|(name, _)| *name == "requirepass") {
+        let password = node.config().known_password(node.machine().users());
+        password.unwrap_or(UNKNOWN_PASSWORD).clone_into(value);
+    }
+    // Redis returns an exact name as the client spelled it.
+    let pair = |(name, value): (&str, String)| {
+        let asked = patterns.iter().find(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        (Reply::bulk_owned(asked.copied().unwrap_or(name.as_bytes())), Reply::bulk_owned(value))
+    };
     LocalOutcome::Reply(Reply::Map(found.into_iter().map(pair).collect()))
 }
 
@@ -192,7 +227,10 @@ fn config_resetstat(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> L
 fn config_rewrite(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     let written = node.config().rewrite(node.machine().settings(), node.machine().users());
     match written {
-        Ok(true) => Ok(Reply::Ok),
+        Ok(true) => {
+            node.note_file_saved();
+            Ok(Reply::Ok)
+        }
         Ok(false) => Err(ReplyError::fixed("ERR The server is running without a config file")),
         Err(error) => Err(ReplyError::made(format!("ERR Rewriting config file: {error}"))),
     }
@@ -214,16 +252,25 @@ fn config_set(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loca
     set.map(|()| Reply::Ok).into()
 }
 
+/// An import sends this with the highest token in its file, so that tokens keep rising whatever the clocks say.
+fn fence_floor(_: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {
+    let token = argv.get(1).and_then(|token| parse_int(token));
+    let token = token
+        .filter(|token| (0..=TOKEN_FLOOR_MAX).contains(token))
+        .ok_or(ReplyError::NOT_AN_INTEGER)?;
+    Ok(vec![b"FENCEFLOOR".to_vec(), token.to_string().into_bytes()])
+}
+
 fn info(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let text = crate::info::sections(node, Some(session), argv.get(1..).unwrap_or_default());
     LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
 }
 
 fn lastsave(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Int((node.last_save_ms() / 1000) as i64))
+    LocalOutcome::Reply(Reply::Int(node.rdb_saves().last_save_seconds() as i64))
 }
 
-/// There is nothing to save or not to save: every acknowledged write is in the log.
+/// SAVE and NOSAVE decide only about the RDB file: every acknowledged write is in the log.
 fn shutdown(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let words = argv.get(1..).unwrap_or_default();
     let has = |option: &str| words.iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()));
@@ -237,6 +284,6 @@ fn shutdown(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalO
     if !words.iter().all(known) || has("SAVE") && has("NOSAVE") {
         return Err(ReplyError::SYNTAX).into();
     }
-    node.shut_down();
+    node.shut_down((has("SAVE") || has("NOSAVE")).then(|| has("SAVE")));
     LocalOutcome::Close(None) // clients take the closed connection for success
 }

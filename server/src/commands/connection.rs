@@ -2,17 +2,19 @@
 
 use std::rc::Rc;
 
-use steadfast_core::acl::{DEFAULT, User, Users, hash_of_password};
+use steadfast_core::acl::{DEFAULT, Users, hash_of_password};
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 use steadfast_core::error::ReplyError;
 use steadfast_core::number::parse_int;
 use steadfast_core::reply::Reply;
+use steadfast_core::settings::DATABASES_MAX;
+use steadfast_core::stamp::UnixMillis;
 
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, client_type};
 use super::{LocalOutcome, NodeFacts};
 use crate::config::Config;
-use crate::permission::user_here;
+use crate::permission::Credential;
 use crate::refusal;
 use crate::resp::Protocol;
 use crate::session::{Consistency, Session};
@@ -23,7 +25,6 @@ const WRONG_PASSWORD: ReplyError =
     ReplyError::fixed("WRONGPASS invalid username-password pair or user is disabled.");
 const UNPRINTABLE_NAME: ReplyError =
     ReplyError::fixed("ERR Client names cannot contain spaces, newlines or special characters.");
-const DATABASES: i64 = 16;
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
     group: Group::Connection,
@@ -32,7 +33,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "AUTH",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::FAST.and(Flags::NO_AUTH.and(Flags::STALE.and(Flags::NO_MULTI))),
+            flags: Flags::FAST.and(Flags::NO_AUTH.and(Flags::STALE)),
             handler: Plain(auth),
             docs: Docs {
                 summary: "Authenticates the connection.",
@@ -84,7 +85,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CLIENT|INFO",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::NONDETERMINISTIC),
             handler: Plain(client_info),
             docs: Docs {
                 summary: "Returns information about the connection.",
@@ -97,7 +98,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CLIENT|LIST",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: Flags::ADMIN.and(Flags::STALE).and(Flags::NONDETERMINISTIC),
             handler: Plain(client_list),
             docs: Docs {
                 summary: "Lists open connections.",
@@ -136,7 +137,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CLIENT|SETINFO",
             arity: Arity::Exactly(4),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(client_setinfo),
             docs: Docs {
                 summary: "Sets information specific to the client or connection.",
@@ -149,7 +150,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CLIENT|SETNAME",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: Flags::STALE.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_ALL_SUCCEEDED),
             handler: Plain(client_setname),
             docs: Docs {
                 summary: "Sets the connection name.",
@@ -175,7 +176,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "HELLO",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::FAST.and(Flags::NO_AUTH.and(Flags::STALE.and(Flags::NO_MULTI))),
+            flags: Flags::FAST.and(Flags::NO_AUTH.and(Flags::STALE)),
             handler: Plain(hello),
             docs: Docs {
                 summary: "Handshakes with the server.",
@@ -232,8 +233,12 @@ pub(crate) trait Login {
     fn config(&self) -> &Config;
     /// The ACL users.
     fn users(&self) -> &Users;
+    /// Log time as the node estimates it.
+    fn log_time(&self) -> UnixMillis;
     /// Fails with `LOADING` until the node serves clients.
     fn check_serving(&self) -> Result<()>;
+    /// Whether the node reports itself as a replica.
+    fn is_replica(&self) -> bool;
     /// Logs a failed attempt to authenticate as `user`.
     fn note_wrong_password(&mut self, session: &Session, user: &[u8]);
 }
@@ -247,8 +252,16 @@ impl Login for dyn NodeFacts + '_ {
         self.machine().users()
     }
 
+    fn log_time(&self) -> UnixMillis {
+        NodeFacts::log_time(self)
+    }
+
     fn check_serving(&self) -> Result<()> {
         if self.is_serving() { Ok(()) } else { Err(refusal::loading(&self.status().waiting())) }
+    }
+
+    fn is_replica(&self) -> bool {
+        crate::discovery::is_replica(NodeFacts::config(self), self.status(), self.node_id())
     }
 
     fn note_wrong_password(&mut self, session: &Session, user: &[u8]) {
@@ -278,15 +291,14 @@ pub(crate) fn authenticate(
     outcome.map(|()| Reply::Ok)
 }
 
-/// Whether everybody is `default` who connects.
+/// Whether every new connection is `default` without a password, as far as the node knows.
 pub(crate) fn is_open(node: &(impl Login + ?Sized)) -> bool {
-    node.config().requirepass.is_empty() && node.users().is_default_open()
+    node.config().seems_open(node.users(), node.check_serving().is_ok())
 }
 
-/// Whether any password will do for `default`.
+/// Whether any password will do for `default`. A node that is starting cannot say so yet.
 fn needs_no_password(node: &(impl Login + ?Sized)) -> bool {
-    let user = user_here(node.config(), node.users(), DEFAULT);
-    user.is_some_and(|user| user.needs_no_password())
+    node.users().default_user().needs_no_password() && node.check_serving().is_ok()
 }
 
 /// Compares passwords by their hashes, and without telling by time how much of one was right.
@@ -298,21 +310,14 @@ fn log_in(
 ) -> Result<()> {
     let hash = hash_of_password(password);
     if let Err(loading) = node.check_serving() {
-        // The users are not yet what they will be; what the node itself was told holds at any time.
-        let own = node.config().requirepass.reveal().as_bytes();
-        let is_own = name == DEFAULT && !own.is_empty() && hash == hash_of_password(own);
-        if !is_own {
+        if name != DEFAULT || !node.config().will_accept(&hash) {
             return Err(loading);
         }
-        (session.authenticated, session.user) = (true, None);
-        return Ok(());
-    }
-    let user = user_here(node.config(), node.users(), name);
-    let fits = |user: &User| user.has_password(&hash) || user.needs_no_password();
-    if !user.is_some_and(|user| user.is_on() && fits(&user)) {
+    } else if !node.users().get(name).is_some_and(|user| user.accepts(&hash)) {
         node.note_wrong_password(session, name);
         return Err(WRONG_PASSWORD);
     }
+    session.credential = Credential::new(hash, node.log_time());
     session.authenticated = true;
     session.user = (name != DEFAULT).then(|| Rc::from(name));
     Ok(())
@@ -479,6 +484,9 @@ pub(crate) fn say_hello(
         log_in(session, node, user, password)?;
     }
     if !session.authenticated && !is_open(node) {
+        if node.config().users.is_default_open() {
+            node.check_serving()?; // the start may still remove the password
+        }
         return Err(ReplyError::fixed(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> \
              option can be used to authenticate the client and select the RESP protocol version at the same time",
@@ -494,8 +502,8 @@ pub(crate) fn say_hello(
         (text("version"), text(crate::info::REDIS_VERSION)),
         (text("proto"), Reply::Int(if protocol == Protocol::Resp3 { 3 } else { 2 })),
         (text("id"), Reply::Int(session.id as i64)),
-        (text("mode"), text("standalone")),
-        (text("role"), text("master")),
+        (text("mode"), text(node.config().mode.name())),
+        (text("role"), text(if node.is_replica() { "replica" } else { "master" })),
         (text("modules"), Reply::Array(Vec::new())),
     ]))
 }
@@ -515,12 +523,16 @@ fn reset(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalO
     if let Some(mode) = session.tracking.take() {
         node.tracking_mut().set(session.id, Some(&mode), None);
     }
-    session.reset(is_open(node));
+    session.reset(node.is_serving() && is_open(node), node.log_time());
     LocalOutcome::Reply(Reply::status("RESET"))
 }
 
-fn select(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let selected = database(argv.get(1).copied().unwrap_or_default());
+fn select(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+    let mut count = node.machine().settings().databases();
+    if !node.is_serving() {
+        count = count.max(NodeFacts::config(node).shared_settings().databases()); // the log is not applied yet
+    }
+    let selected = database(argv.get(1).copied().unwrap_or_default(), count);
     selected
         .map(|db| {
             session.db = db;
@@ -529,10 +541,10 @@ fn select(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> Local
         .into()
 }
 
-/// The database that a SELECT names.
-fn database(word: &[u8]) -> Result<usize> {
+/// The database that a SELECT names, if there are `count` databases.
+fn database(word: &[u8], count: usize) -> Result<usize> {
     match parse_int(word) {
-        Some(db) if (0..DATABASES).contains(&db) => Ok(db as usize),
+        Some(db) if (0..count as i64).contains(&db) => Ok(db as usize),
         Some(index) if i32::try_from(index).is_err() => Err(ReplyError::fixed(
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         )),
@@ -541,11 +553,20 @@ fn database(word: &[u8]) -> Result<usize> {
     }
 }
 
+/// The arguments with which a queued command runs after its transaction. A SELECT that is out of range now must fail then, even if
+/// `databases` has been raised in between, because the commands after it have not run in that database.
+pub(crate) fn planned_select(argv: &[&[u8]], count: usize) -> Vec<Vec<u8>> {
+    match selected_database(argv, DATABASES_MAX) {
+        Some(db) if db >= count => vec![b"SELECT".to_vec(), b"-1".to_vec()],
+        _ => argv.iter().map(|word| word.to_vec()).collect(),
+    }
+}
+
 /// The database that a queued command will select when it runs; none if it selects none.
-pub(crate) fn selected_database(argv: &[&[u8]]) -> Option<usize> {
+pub(crate) fn selected_database(argv: &[&[u8]], count: usize) -> Option<usize> {
     let [name, word] = argv else { return None };
     if !name.eq_ignore_ascii_case(b"SELECT") {
         return None;
     }
-    database(word).ok()
+    database(word, count).ok()
 }

@@ -41,6 +41,16 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             add,
         ),
         help("RAFT|HELP", "7.0.0"),
+        CommandSpec {
+            flags: Flags::NONE,
+            ..command(
+                "RAFT|NODES",
+                Arity::Exactly(2),
+                "",
+                "Returns the nodes in the format of CLUSTER NODES, even without `cluster-enabled`.",
+                super::cluster::nodes,
+            )
+        },
         command(
             "RAFT|PROMOTE",
             Arity::Exactly(3),
@@ -78,6 +88,9 @@ fn add(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcom
         };
         if goal == Goal::Replacement(id) {
             return Err(refusal::REPLACES_ITSELF);
+        }
+        if node.config().persistence.is_off() {
+            return Err(refusal::NO_CLUSTER_WITHOUT_DISK);
         }
         if node.config().members.is_empty() {
             return Err(refusal::NO_PEER_ADDRESS);

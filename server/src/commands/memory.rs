@@ -1,11 +1,11 @@
-//! MEMORY, but for what it says of a key (`core/src/commands/memory.rs`); LOLWUT; DEBUG, which is refused, and MODULE, of which there are
+//! MEMORY, but for what it says of a key (`core/src/commands/memory.rs`); LOLWUT; DEBUG (`debug.rs`); and MODULE, of which there are
 //! none. Table first; handlers below in the same order.
 
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
 use steadfast_core::reply::Reply;
 
 use super::LocalHandler::{self, Plain};
+use super::debug::debug;
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
 use crate::info::Memory;
@@ -32,7 +32,11 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::AtLeast(2),
             Flags::ADMIN.and(Flags::STALE),
             debug,
-            ("A container for debugging commands; it is refused.", "subcommand", "1.0.0"),
+            (
+                "A container for debugging commands; it needs `enable-debug-command`.",
+                "subcommand",
+                "1.0.0",
+            ),
         ),
         command(
             "LOLWUT",
@@ -47,7 +51,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Flags::STALE,
             doctor,
             ("Outputs a memory problems report.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_SPECIAL)),
         help("MEMORY|HELP", "4.0.0"),
         command(
             "MEMORY|MALLOC-STATS",
@@ -55,21 +60,24 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Flags::STALE,
             malloc_stats,
             ("Returns the allocator statistics.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_SPECIAL)),
         command(
             "MEMORY|PURGE",
             Arity::Exactly(2),
             Flags::STALE,
             purge,
             ("Asks the allocator to release memory.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::REQUEST_ALL_SHARDS.and(Flags::RESPONSE_ALL_SUCCEEDED)),
         command(
             "MEMORY|STATS",
             Arity::Exactly(2),
             Flags::STALE,
             stats,
             ("Returns details about memory usage.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_SPECIAL)),
         help("MODULE|HELP", "5.0.0"),
         command(
             "MODULE|LIST",
@@ -77,15 +85,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Flags::ADMIN,
             modules,
             ("Returns all loaded modules: there are none.", "", "4.0.0"),
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC_ORDER),
     ],
 };
-
-/// Clients look for the beginning, which is Redis's. There is no setting that would allow it.
-const NO_DEBUG: ReplyError = ReplyError::fixed(
-    "ERR DEBUG command not allowed. This server has none, whatever is set: OBJECT, MEMORY and INFO tell what there is to know, and \
-     `steadfast inspect` what lies on the disk",
-);
 
 /// Below this the doctor has nothing to say, in bytes.
 const LITTLE_MEMORY: u64 = 5 << 20;
@@ -96,10 +99,6 @@ const ISSUES: &str = "Sam, I detected a few issues in this Redis instance memory
 const PEAK_MUCH: f64 = 1.5;
 const FRAGMENTED_MUCH: f64 = 1.4;
 const CLIENT_BYTES_MUCH: u64 = 200 << 10;
-
-fn debug(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    Err(NO_DEBUG).into()
-}
 
 fn lolwut(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     let text = format!("Redis ver. {}\n", crate::info::REDIS_VERSION);
@@ -163,16 +162,14 @@ fn stats(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalO
         (name("lua.caches"), int(memory.scripts)),
         (name("functions.caches"), int(memory.libraries)),
     ];
-    for db in 0..steadfast_core::access::DATABASES {
+    for db in node.machine().databases_in_use() {
         let keys = node.machine().database_stats(db).keys;
-        if keys > 0 {
-            let main = int(memory.overhead_of(keys));
-            let tables = [("main", main), ("expires", int(0))];
-            let tables = tables.map(|(table, bytes)| {
-                (Reply::bulk_owned(format!("overhead.hashtable.{table}")), bytes)
-            });
-            fields.push((Reply::bulk_owned(format!("db.{db}")), Reply::Map(tables.into())));
-        }
+        let main = int(memory.overhead_of(keys));
+        let tables = [("main", main), ("expires", int(0))];
+        let tables = tables.map(|(table, bytes)| {
+            (Reply::bulk_owned(format!("overhead.hashtable.{table}")), bytes)
+        });
+        fields.push((Reply::bulk_owned(format!("db.{db}")), Reply::Map(tables.into())));
     }
     let dataset = memory.dataset();
     fields.extend([

@@ -7,6 +7,7 @@ mod admin;
 mod clients;
 mod cluster;
 mod connection;
+mod debug;
 mod help;
 mod key_specs;
 mod members;
@@ -18,14 +19,18 @@ mod waiting;
 mod watching;
 
 pub(crate) use about::docs as command_docs;
-pub(crate) use connection::{Login, authenticate, is_open, say_hello, selected_database};
+pub(crate) use clients::killed_user;
+pub(crate) use cluster::check_enabled;
+pub(crate) use connection::{
+    Login, authenticate, is_open, planned_select, say_hello, selected_database,
+};
 
 use std::time::Duration;
 
 use steadfast_core::acl::Asked;
 use steadfast_core::commands::{
-    self, Arity, CommandSpec, Docs, Family, Flags, Group, Keys, check_arity, is_container_of,
-    keys_of, unknown_subcommand, wrong_arity,
+    self, Arity, CommandSpec, Docs, Family, Flags, Group, KeyFlags, Keys, check_arity,
+    is_container_of, keys_with_flags, unknown_subcommand, wrong_arity,
 };
 use steadfast_core::error::ReplyError;
 use steadfast_core::machine::StateMachine;
@@ -40,6 +45,7 @@ use crate::awaiting::Awaited;
 use crate::config::Config;
 use crate::figures::Figures;
 use crate::process::Process;
+use crate::rdb_save::RdbSaves;
 use crate::session::{Connections, Session};
 use crate::tracking::Tracking;
 
@@ -99,6 +105,8 @@ pub trait NodeFacts {
     /// # Errors
     /// The certificates that it names can't be used: all is as it was.
     fn configure(&mut self, config: Config) -> Result<(), String>;
+    /// CONFIG REWRITE or ACL SAVE has written a file.
+    fn note_file_saved(&mut self);
     /// The state.
     fn machine(&self) -> &StateMachine;
     /// Bytes that the Lua engine holds between scripts.
@@ -107,7 +115,7 @@ pub trait NodeFacts {
     fn status(&self) -> &Status;
     /// Own id.
     fn node_id(&self) -> u64;
-    /// Clients of this node that wait for a key, or for disks.
+    /// Clients of this node that wait for a key, for disks, or for the end of a pause.
     fn blocked_count(&self) -> usize;
     /// Whether clients' commands are taken; before that they are answered `LOADING`.
     fn is_serving(&self) -> bool;
@@ -143,10 +151,15 @@ pub trait NodeFacts {
     fn save(&mut self);
     /// Whether a snapshot is under way, or is to be taken.
     fn is_saving(&self) -> bool;
-    /// Wall-clock milliseconds at which the last snapshot was durable, or the node's start.
-    fn last_save_ms(&self) -> u64;
-    /// SHUTDOWN.
-    fn shut_down(&mut self);
+    /// Begins to write the RDB file.
+    ///
+    /// # Errors
+    /// A save is in progress.
+    fn save_rdb(&mut self) -> Result<(), ReplyError>;
+    /// The save of the RDB file that is in progress, and earlier ones.
+    fn rdb_saves(&self) -> &RdbSaves;
+    /// SHUTDOWN. `saves` is true for the option SAVE and false for NOSAVE.
+    fn shut_down(&mut self, saves: Option<bool>);
     /// What this node does for its clients.
     fn activity(&self) -> &Activity;
     /// The same, to be begun anew.
@@ -236,7 +249,7 @@ const TRANSACTIONS: Family<LocalHandler> = Family {
         CommandSpec {
             name: "WATCH",
             arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1 },
+            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO },
             flags: Flags::FAST,
             handler: LocalHandler::Watch,
             docs: Docs {
@@ -281,11 +294,11 @@ impl Found {
         }
     }
 
-    /// Where its keys stand, and at which words of `argv`.
-    fn keys(self, argv: &[&[u8]]) -> (Keys, Result<Vec<usize>, ReplyError>) {
+    /// How its keys are declared, and the position and flags of each key in `argv`.
+    fn keys(self, argv: &[&[u8]]) -> (Keys, Result<Vec<(usize, KeyFlags)>, ReplyError>) {
         match self {
-            Self::Core(spec) => (spec.keys, keys_of(spec, argv)),
-            Self::Local(spec) => (spec.keys, keys_of(spec, argv)),
+            Self::Core(spec) => (spec.keys, keys_with_flags(spec, argv)),
+            Self::Local(spec) => (spec.keys, keys_with_flags(spec, argv)),
         }
     }
 

@@ -1,10 +1,11 @@
 //! What there is to be set: one row each. redis.conf, the command line with its help, CONFIG GET and SET and docs/configuration.md go by
 //! them.
 
+use steadfast_core::glob;
 use steadfast_core::settings::Settings;
 
 use super::form::Form;
-use super::{Config, listeners, own, process, redis};
+use super::{Config, listeners, own, persistence, process, redis, server_mode};
 use crate::secret::Secret;
 
 /// See the file's head.
@@ -35,8 +36,6 @@ pub enum Effect {
     Shared,
     /// Nobody; it is this until another value is set, which is kept for whoever asks.
     Idle(&'static str),
-    /// Nobody; it is always this here, whatever is set.
-    Fixed(&'static str),
     /// Nobody, and a node that is to do it does not start. What it says of itself is this, which may be set.
     Refused(&'static str),
 }
@@ -52,13 +51,25 @@ pub struct Own {
 
 /// All of them.
 pub fn all() -> impl Iterator<Item = &'static Directive> {
-    own::TABLE.iter().chain(listeners::TABLE).chain(process::TABLE).chain(redis::TABLE)
+    own::TABLE
+        .iter()
+        .chain(listeners::TABLE)
+        .chain(persistence::TABLE)
+        .chain(process::TABLE)
+        .chain(server_mode::TABLE)
+        .chain(redis::TABLE)
 }
 
 /// Whether the setting of this name, in any case, holds a secret.
 pub(crate) fn is_secret(name: &[u8]) -> bool {
     let is_meant = |own: &str| own.as_bytes().eq_ignore_ascii_case(name);
     all().any(|directive| directive.form.is_secret() && directive.names().any(is_meant))
+}
+
+/// Whether CONFIG GET returns the setting `name` for `pattern`. As in Redis, a hidden setting needs its exact name.
+pub(super) fn is_listed(pattern: &[u8], name: &str) -> bool {
+    pattern == name.as_bytes()
+        || glob::matches(pattern, name.as_bytes()) && !redis::HIDDEN.contains(&name)
 }
 
 /// The one of that name, in lower case.
@@ -81,7 +92,7 @@ impl Directive {
                 let set = config.idle.get(self.name);
                 Some(set.map_or(default, Secret::reveal).to_owned())
             }
-            Effect::Fixed(value) | Effect::Refused(value) => Some(value.to_owned()),
+            Effect::Refused(value) => Some(value.to_owned()),
         }
     }
 
@@ -109,21 +120,12 @@ impl Directive {
                 config.shared.extend(shown);
             }
             Effect::Idle(default) => {
-                // What may be said several times says one thing more each time.
-                let earlier = config.idle.get(name).filter(|_| self.form.has_words());
-                let both = earlier
-                    .map(|earlier| format!("{} {value}", earlier.reveal()).trim().to_owned());
                 let is_default = value == default;
-                config.idle.insert(name, both.unwrap_or_else(|| value.clone()).into());
+                config.idle.insert(name, value.clone().into());
                 let value = self.form.quote(&value);
                 return Ok((!is_default).then(|| format!("{name} {value} has no effect: {about}")));
             }
-            Effect::Fixed(fixed) => {
-                config.idle.insert(name, value.clone().into()); // it tells what a Redis did that was here before
-                if value != fixed {
-                    return Ok(Some(format!("{name} is {fixed}, not {value}: {about}")));
-                }
-            }
+            Effect::Refused(_) if name == "replicaof" && value.eq_ignore_ascii_case("no one") => {}
             Effect::Refused(allowed) if value != allowed => return Err(about.to_owned()),
             Effect::Refused(_) => {}
         }
@@ -140,7 +142,6 @@ impl Directive {
         match self.effect {
             Effect::Live(own) => (own.set)(config, &value)?,
             Effect::Idle(_) => drop(config.idle.insert(self.name, value.into())),
-            Effect::Fixed(_) => {}
             Effect::Start(_) | Effect::Refused(_) | Effect::Shared | Effect::Lines(_) => {
                 if self.show(config).is_none_or(|own| own != value) {
                     return Err("can't set immutable config".to_owned());

@@ -1,16 +1,22 @@
 //! Settings of a node: a row of `directive.rs` each, by which files, the command line, CONFIG GET and SET go. Contradictions are found
 //! before anything starts, with one clear message.
 
+mod cluster_secret;
 mod directive;
 mod file;
 mod form;
+mod fsync;
 mod listeners;
 mod own;
+mod persistence;
 mod process;
 mod redis;
 mod renaming;
 mod rewrite;
+mod server_mode;
+mod sources;
 mod start;
+pub(crate) mod stated;
 pub(crate) mod users;
 mod value;
 mod watching;
@@ -21,12 +27,12 @@ use std::time::Duration;
 
 use steadfast_core::acl::Users;
 use steadfast_core::error::ReplyError;
-use steadfast_core::glob;
 use steadfast_core::machine::SEMANTICS_LEVEL;
 use steadfast_core::settings::{self, Settings};
 use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::formation::Member;
 use steadfast_replication::gateway::{CHANNEL_MESSAGES_MAX, PARCEL_BYTES_MAX};
+use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::{Fsync, LogConfig};
 
 use crate::client_memory::ClientsLimit;
@@ -38,8 +44,11 @@ use crate::secret::Secret;
 pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, all as directives};
 pub use listeners::{AuthClients, TlsSettings};
+pub use persistence::{Persistence, SaveRule};
 pub use process::{LogFormat, LogLevel, LogSettings};
+pub use server_mode::{Allowed, ServerMode};
 pub use start::Started;
+pub use stated::Sources;
 pub use users::UserLine;
 use value::may_be_host;
 pub use value::{Announced, address, parse_address, parse_cluster, parse_duration, parse_memory};
@@ -70,6 +79,8 @@ pub struct Config {
     pub tls: TlsSettings,
     /// Data directory.
     pub dir: String,
+    /// RDB files, and whether anything is kept on disk.
+    pub persistence: Persistence,
     /// Whether a member of a cluster of several may start from a copy of its data directory.
     pub adopt_copy: bool,
     /// What becomes of what a Redis has left in the data directory.
@@ -80,6 +91,10 @@ pub struct Config {
     pub members: Vec<Member>,
     /// Whether a node with an empty directory waits to be added to a cluster, and forms none.
     pub join: bool,
+    /// The file with the cluster secret; empty for none.
+    pub cluster_secret_file: String,
+    /// The cluster secret from that file or the environment; empty to use the stored one.
+    pub cluster_secret: ClusterSecret,
     /// Where clients find this node, `host:port`; empty to follow from the other settings.
     pub announce: String,
     /// What of that is said by itself, as Redis has it.
@@ -88,6 +103,8 @@ pub struct Config {
     pub sentinel_port: u16,
     /// The name that Sentinel clients know the cluster by.
     pub sentinel_master: String,
+    /// Cluster discovery, protected commands and background operation.
+    pub mode: ServerMode,
     /// Durability.
     pub appendfsync: Fsync,
     /// How long a request may wait.
@@ -114,14 +131,18 @@ pub struct Config {
     pub tracking_table_max_keys: usize,
     /// What is kept of the commands that run.
     pub watching: Watching,
-    /// Password of the default user; empty for none.
+    /// The last `requirepass` that this node was given, for CONFIG GET and REWRITE. Logins are checked against the replicated users.
     pub requirepass: Secret,
     /// A file of ACL users; empty for none.
     pub aclfile: String,
     /// The users of the file with which the node was started.
     pub user_lines: Vec<UserLine>,
-    /// All that it was told of users: if it founds the cluster, they are those that there are at first.
-    pub users: Option<Users>,
+    /// The users that `aclfile`, the `user` lines and `requirepass` defined at the start.
+    pub users: Users,
+    /// Where the settings came from.
+    pub sources: Sources,
+    /// Whether this start applies its replicated values even if they have not changed.
+    pub reapply_config: bool,
     /// Whether new users hear all channels.
     pub hears_all_by_default: bool,
     /// Entries of the ACL log.
@@ -158,14 +179,12 @@ pub struct Config {
     pub file: Option<String>,
     /// Values of directives that nothing here goes by, for whoever asks. Some are passwords.
     pub idle: BTreeMap<&'static str, Secret>,
-    /// What all nodes are to share, if this one begins the cluster.
+    /// The replicated settings that the flags and files state.
     pub shared: BTreeMap<&'static str, String>,
     /// Length of a raft tick.
     pub tick: Duration,
     /// Whether a leader answers reads by itself while its lease holds.
     pub lease_reads: bool,
-    /// By how much the wall clock may be ahead of the log where nobody else knows the time.
-    pub max_clock_jump: Duration,
     /// Pause between two rounds in which all that lies on the disk is read again. No flag: the simulator makes it short.
     pub scrub_pause: Duration,
     /// The highest semantics level that is known. No flag: it is that of the release, and the simulator has releases of its own.
@@ -184,15 +203,19 @@ impl Default for Config {
             bind_source_addr: None,
             tls: TlsSettings::default(),
             dir: "./data".to_owned(),
+            persistence: Persistence::default(),
             adopt_copy: false,
             import_redis: Import::Yes,
             node_id: 1,
             members: Vec::new(),
             join: false,
+            cluster_secret_file: String::new(),
+            cluster_secret: ClusterSecret::default(),
             announce: String::new(),
             announced_parts: AnnouncedParts::default(),
             sentinel_port: 0,
             sentinel_master: "mymaster".to_owned(),
+            mode: ServerMode::default(),
             appendfsync: Fsync::Always,
             request_timeout: Duration::from_secs(10),
             max_request: 1 << 30,
@@ -209,7 +232,9 @@ impl Default for Config {
             requirepass: Secret::default(),
             aclfile: String::new(),
             user_lines: Vec::new(),
-            users: None,
+            users: Users::default(),
+            sources: Sources::default(),
+            reapply_config: false,
             hears_all_by_default: false,
             acllog_max_len: 128,
             renamed: Vec::new(),
@@ -231,7 +256,6 @@ impl Default for Config {
             shared: BTreeMap::new(),
             tick: Duration::from_millis(50),
             lease_reads: true,
-            max_clock_jump: Duration::from_secs(366 * 24 * 3600),
             scrub_pause: Duration::from_secs(600),
             level: SEMANTICS_LEVEL,
         }
@@ -249,6 +273,8 @@ pub struct AnnouncedParts {
     pub port: u16,
     /// That for TLS; 0 to follow from the other settings.
     pub tls_port: u16,
+    /// The value of `cluster-preferred-endpoint-type`, if it is set.
+    pub endpoint_type: Option<String>,
 }
 
 /// Part of the memory, beyond what the process takes by itself, that data may fill.
@@ -375,7 +401,10 @@ impl Config {
     pub fn announced_at(&self, host: String) -> Announced {
         let (host, port) = parse_address(&self.announce).unwrap_or((host, self.port));
         let parts = &self.announced_parts;
-        let host = [&parts.ip, &parts.hostname, &host].into_iter().find(|host| !host.is_empty());
+        let by_name = parts.endpoint_type.as_deref() == Some("hostname");
+        let preferred = if by_name { &parts.hostname } else { &parts.ip };
+        let host =
+            [preferred, &parts.ip, &parts.hostname, &host].into_iter().find(|it| !it.is_empty());
         let said_or = |said: u16, port: u16| if said > 0 { said } else { port };
         Announced {
             host: host.cloned().unwrap_or_default(),
@@ -486,10 +515,15 @@ impl Config {
         let snapshot_log_grows = self.snapshot_log_bytes == 0;
         let snapshot_log_bytes =
             if snapshot_log_grows { self.snapshot_log_bytes_min } else { self.snapshot_log_bytes };
+        let mut users = Vec::new();
+        if self.users != Users::default() {
+            self.users.write(&mut users);
+        }
         ReplicationConfig {
             node_id: self.node_id,
             members: self.members.clone(),
             joins: self.join,
+            secret: self.cluster_secret.clone(),
             announced: self.announced(),
             log: LogConfig {
                 segment_bytes: self.segment_bytes,
@@ -506,14 +540,9 @@ impl Config {
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: HEARTBEAT_TICKS,
             lease_reads: self.lease_reads,
-            max_clock_jump: self.max_clock_jump,
             session_time: self.session_time(),
             settings: self.shared_settings(),
-            users: self.users.as_ref().map_or_else(Vec::new, |users| {
-                let mut bytes = Vec::new();
-                users.write(&mut bytes);
-                bytes
-            }),
+            users,
             level: self.level,
             seed,
         }
@@ -523,15 +552,15 @@ impl Config {
     pub fn matching(&self, shared: &Settings, patterns: &[&[u8]]) -> Vec<(&'static str, String)> {
         let patterns: Vec<_> =
             patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-        let fits =
-            |name: &str| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes()));
+        let fits = |name: &str| patterns.iter().any(|pattern| directive::is_listed(pattern, name));
         let of_each = |directive: &'static Directive| {
-            let value = directive.show(self);
+            let replicated = || shared.all().find(|(name, _)| *name == directive.name);
+            let value = directive.show(self).or_else(|| Some(replicated()?.1));
             value
                 .into_iter()
                 .flat_map(|value| directive.names().map(move |name| (name, value.clone())))
         };
-        let all = directives().flat_map(of_each).chain(shared.all());
+        let all = directives().flat_map(of_each);
         let mut found: Vec<_> = all.filter(|(name, _)| fits(name)).collect();
         found.sort_unstable();
         found
@@ -545,6 +574,9 @@ impl Config {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         let directive = directive::named(&name).filter(|it| !matches!(it.effect, Effect::Lines(_)));
         let directive = directive.ok_or_else(|| settings::unknown(&name))?;
+        if name == "save" {
+            self.persistence.clear_save_rules();
+        }
         let changed = directive.change(self, &String::from_utf8_lossy(value));
         changed.map_err(|why| settings::refusal(&name, &why))
     }
@@ -557,23 +589,6 @@ impl Config {
             set.expect("the table names it").expect("it was looked at when it was said");
         }
         settings
-    }
-
-    /// A sentence for each setting that this node was started with and that is another one in the cluster.
-    pub fn differing(&self, shared: &Settings) -> Vec<String> {
-        let holds = |name: &str| {
-            let found = shared.all().find(|(own, _)| *own == name);
-            found.map_or(String::new(), |(_, value)| value)
-        };
-        let differing = self.shared.iter().filter(|(name, value)| holds(name) != **value);
-        differing
-            .map(|(name, value)| {
-                format!(
-                    "{name} is `{}` in this cluster, not `{value}` as this node was told: CONFIG SET changes it on all nodes",
-                    holds(name)
-                )
-            })
-            .collect()
     }
 }
 

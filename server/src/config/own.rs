@@ -3,30 +3,25 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use steadfast_replication::storage::Fsync;
-
-use super::Config;
 use super::directive::{Directive, Effect, Own};
 use super::form::Form;
 use super::listeners::FILE;
 use super::renaming::rename;
 use super::users::user_line;
 use super::value::{may_be_host, parse_cluster, parse_duration};
+use super::{Config, fsync};
 use crate::client_memory::ClientsLimit;
 use crate::migration::Import;
 
 pub(super) const PORT: Form = Form::Number(0, 65_535);
 pub(super) const SECONDS: Form = Form::Number(0, i32::MAX as i64);
 const HOST: Form = Form::Word("host");
-const FSYNC: &[(&str, Fsync)] =
-    &[("always", Fsync::Always), ("everysec", Fsync::EverySecond), ("no", Fsync::No)];
 const IMPORTS: &[(&str, Import)] = &[
     ("yes", Import::Yes),
     ("supported", Import::Supported),
     ("newer", Import::Newer),
     ("no", Import::No),
 ];
-const DAY: u64 = 24 * 3600;
 
 pub(super) const fn own(
     show: fn(&Config) -> String,
@@ -110,14 +105,13 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "requirepass",
         Form::Secret("password"),
-        "password of the user `default`; an empty one is none",
+        "the password of the user `default` on **all nodes**; an empty one is none",
         Effect::Live(own(|c| c.requirepass.reveal().to_owned(), set_password)),
     ),
     directive(
         "user",
         Form::SecretWords("name rule ..."),
-        "an ACL user, as ACL SETUSER makes it. Users are a part of the replicated state: those of the node that founds a cluster are there \
-         from its first moment, and later the cluster's hold",
+        "an ACL user, as ACL SETUSER makes it. Users are the same on **all nodes**; a start that applies these lines deletes all other users",
         Effect::Lines(|c, words| {
             let line = user_line(&c.user_lines, words)?;
             c.user_lines.push(line);
@@ -127,8 +121,18 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "aclfile",
         FILE,
-        "a file of ACL users, instead of `user` lines: it is read when the cluster is founded, and by ACL LOAD; ACL SAVE writes it",
+        "a file of ACL users, instead of `user` lines: it is read at each start and by ACL LOAD; ACL SAVE writes it",
         Effect::Start(own(|c| c.aclfile.clone(), |c, text| put(&mut c.aclfile, text))),
+    ),
+    directive(
+        "reapply-config",
+        Form::YesNo,
+        "apply this node's replicated settings and ACL users to all nodes even if they have not changed since its last start, and reset \
+         the user `default` to what its flags and files state. Use it for one start, such as after a lost password",
+        Effect::Start(own(
+            |c| yes_no(c.reapply_config),
+            |c, text| put_yes_no(&mut c.reapply_config, text),
+        )),
     ),
     directive(
         "acl-pubsub-default",
@@ -144,7 +148,7 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "acllog-max-len",
-        Form::Number(0, u32::MAX as i64),
+        Form::Number(0, i64::MAX),
         "entries of this node's ACL LOG at the most",
         Effect::Live(own(
             |c| c.acllog_max_len.to_string(),
@@ -153,7 +157,7 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "rename-command",
-        Form::Words("command name"),
+        Form::SecretWords("command name"),
         "another name for a command on this node, also in scripts that are run here; an empty one takes the command away",
         Effect::Lines(rename),
     ),
@@ -309,6 +313,16 @@ pub(super) const TABLE: &[Directive] = &[
         Effect::Start(own(|c| yes_no(c.join), |c, text| put_yes_no(&mut c.join, text))),
     ),
     directive(
+        "cluster-secret-file",
+        FILE,
+        "a file with the secret by which nodes authenticate each other, or with two on separate lines during a rotation. Without it the \
+         secret comes from STEADFAST_CLUSTER_SECRET, or else is generated when the cluster forms (docs/membership.md)",
+        Effect::Start(own(
+            |c| c.cluster_secret_file.clone(),
+            |c, text| put(&mut c.cluster_secret_file, text),
+        )),
+    ),
+    directive(
         "announce",
         Form::Word("host:port"),
         "where clients find this node that ask for a cluster or for sentinels. Without it: on its host in `cluster`, at `port`; a node on its \
@@ -354,9 +368,22 @@ pub(super) const TABLE: &[Directive] = &[
         )),
     ),
     directive(
+        "cluster-preferred-endpoint-type",
+        Form::OneOf(&["ip", "hostname", "unknown-endpoint"]),
+        "with `hostname`, this node announces `cluster-announce-hostname` even if `cluster-announce-ip` is set",
+        Effect::Live(own(
+            |c| c.announced_parts.endpoint_type.as_deref().unwrap_or("ip").to_owned(),
+            |c, text| {
+                c.announced_parts.endpoint_type = Some(text.to_owned());
+                Ok(())
+            },
+        )),
+    ),
+    directive(
         "sentinel-port",
         PORT,
-        "a second port for clients, for Sentinel clients that ask whether they have found a sentinel (redis-rs), such as 26379",
+        "a second port for clients, such as 26379, for Sentinel clients that verify roles (redis-rs): ROLE answers `sentinel` there, and \
+         followers report themselves as replicas at `port`",
         Effect::Start(own(
             |c| c.sentinel_port.to_string(),
             |c, text| put(&mut c.sentinel_port, text),
@@ -390,8 +417,9 @@ pub(super) const TABLE: &[Directive] = &[
         "import-redis",
         Form::OneOf(&["yes", "supported", "newer", "no"]),
         "what a node does at its first start with what Redis has left in its directory: import it, and not start if anything would be missing \
-         (yes); import it but for what there is not here, such as functions (supported); or leave it alone (no). If a Redis has run there \
-         after this node, its data take the place of this node's (newer) or are left alone (no); a node that is told neither does not start",
+         (yes); import it but for what there is not here, such as values of modules (supported); or leave it alone (no). If a later start \
+         finds another dump.rdb or a newer append-only file, it replaces the node's data (newer) or is left alone (no); a node that \
+         is told neither does not start",
         Effect::Start(own(
             |c| name_of(IMPORTS, c.import_redis).to_owned(),
             |c, text| {
@@ -404,14 +432,9 @@ pub(super) const TABLE: &[Directive] = &[
         "appendfsync",
         Form::OneOf(&["always", "everysec", "no"]),
         "when a write is answered: after it is on disk (always), or before. Then a loss of power takes what was not synced: at most the last \
-         second (everysec), or what the system likes (no). Both are for a node on its own",
-        Effect::Start(own(
-            |c| name_of(FSYNC, c.appendfsync).to_owned(),
-            |c, text| {
-                let known = FSYNC.iter().find(|(name, _)| *name == text);
-                known.map(|(_, fsync)| c.appendfsync = *fsync).ok_or_else(String::new)
-            },
-        )),
+         second (everysec), or what the system likes (no). Both are for a node on its own: a cluster always syncs. CONFIG SET \
+         accepts a weaker value, which takes effect at a start after CONFIG REWRITE",
+        Effect::Live(own(fsync::show, fsync::request)),
     ),
     directive(
         "snapshot-log-bytes",
@@ -432,21 +455,6 @@ pub(super) const TABLE: &[Directive] = &[
         )),
     ),
     directive(
-        "max-clock-jump",
-        Form::Number(1, 1_000_000),
-        "days by which this machine's clock may be ahead of the log when no other node says what time it is. Beyond that the clock is taken \
-         for wrong, and the node ends: the cluster's time never goes back",
-        Effect::Start(own(
-            |c| (c.max_clock_jump.as_secs() / DAY).to_string(),
-            |c, text| {
-                let mut days: u64 = 0;
-                put(&mut days, text)?;
-                c.max_clock_jump = Duration::from_secs(days * DAY);
-                Ok(())
-            },
-        )),
-    ),
-    directive(
         "memory-limit",
         Form::Memory(0, i64::MAX as u64),
         "bytes of memory that this process may take; 0 for what its container or control group is given, or else the machine's memory. Data \
@@ -458,6 +466,13 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     // ---- what all nodes share ----------------------------------------------------------------------------------------
     directive(
+        "databases",
+        Form::Number(1, i32::MAX as i64),
+        "the number of databases; a value above 65536 means 65536. It never falls below the highest database that contains keys. An unused \
+         database costs nothing, and a used one up to 1.5 MB in addition to `maxmemory`",
+        Effect::Shared,
+    ),
+    directive(
         "notify-keyspace-events",
         Form::Word("classes"),
         "which events of keys are published, in Redis's letters",
@@ -465,7 +480,7 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "maxmemory",
-        Form::Memory(0, i64::MAX as u64),
+        Form::Memory(0, u64::MAX),
         "bytes that all data may take, by a count that is the same on all nodes; 0 for no limit but `memory-limit`",
         Effect::Shared,
     ),
@@ -487,8 +502,14 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "evict-protect",
         Form::YesNo,
-        "whether locks (strings set with NX and a deadline in one command) are never evicted, and lists, sorted sets and streams only by a \
-         `volatile` policy. When nothing else is left, writes are refused",
+        "whether eviction spares lists, sorted sets and streams without a TTL, and strings set with NX and a TTL while they take a small \
+         share of memory (docs/eviction.md). When nothing else is left, writes are refused",
+        Effect::Shared,
+    ),
+    directive(
+        "evict-protect-keys",
+        Form::Words("pattern ..."),
+        "glob patterns for keys that are never evicted, whatever their type and `evict-protect`. A later value replaces the whole list",
         Effect::Shared,
     ),
     directive(
@@ -507,6 +528,39 @@ pub(super) const TABLE: &[Directive] = &[
         "script-instructions-max",
         Form::Number(1, 50_000_000_000),
         "instructions after which a script is stopped and undone, at the same one on every node",
+        Effect::Shared,
+    ),
+    Directive {
+        name: "min-replicas-to-write",
+        others: &["min-slaves-to-write"],
+        form: Form::Number(0, i32::MAX as i64),
+        about: "nodes besides the leader that must be reachable, or writes get NOREPLICAS; 0 for no check. A single node has none. A write \
+                needs a quorum whatever this says",
+        effect: Effect::Shared,
+    },
+    Directive {
+        name: "min-replicas-max-lag",
+        others: &["min-slaves-max-lag"],
+        form: Form::Number(0, i32::MAX as i64),
+        about: "seconds for which an unreachable node still counts for `min-replicas-to-write`; 0 for no check",
+        effect: Effect::Shared,
+    },
+    directive(
+        "stream-node-max-entries",
+        Form::Number(0, i64::MAX),
+        "entries in one node of a stream; 0 for no limit. Approximate trimming (`~`) removes whole nodes",
+        Effect::Shared,
+    ),
+    directive(
+        "stream-node-max-bytes",
+        Form::Memory(0, i64::MAX as u64),
+        "bytes in one node of a stream, counted as Redis stores it; 0 for no limit",
+        Effect::Shared,
+    ),
+    directive(
+        "hll-sparse-max-bytes",
+        Form::Memory(0, i64::MAX as u64),
+        "size above which a HyperLogLog changes from the sparse to the dense encoding",
         Effect::Shared,
     ),
 ];
@@ -542,9 +596,6 @@ fn put_host(field: &mut String, text: &str) -> Result<(), String> {
 }
 
 fn set_password(config: &mut Config, text: &str) -> Result<(), String> {
-    if text.contains(char::REPLACEMENT_CHARACTER) {
-        return Err("argument is no UTF-8 text".to_owned());
-    }
     config.requirepass = text.into();
     Ok(())
 }

@@ -37,11 +37,13 @@ pub(crate) struct Memory {
 impl Memory {
     pub(crate) fn of(node: &dyn NodeFacts, session: Option<&Session>, usage: &Usage) -> Self {
         let machine = node.machine();
-        let (used, holdings) = (machine.used_bytes(), machine.holdings());
+        let (counted, holdings) = (machine.used_bytes(), machine.holdings());
+        // Tools compare with `used_memory` and divide by it, so it is at least the size of an empty state.
+        let used = counted.max(size_of_val(machine) as u64);
         Self {
             used,
             peak: node.activity().peak_bytes.max(used),
-            overhead: holdings.overhead_bytes,
+            overhead: holdings.overhead_bytes + (used - counted),
             keys: holdings.keys,
             scripts: holdings.script_bytes,
             libraries: holdings.library_bytes,
@@ -120,6 +122,9 @@ pub(super) fn memory(asked: Asked<'_>, out: &mut Fields) {
     out.put("maxmemory_policy", eviction.policy);
     out.put("maxmemory_effective", eviction.effective);
     out.put("maxmemory_protected", eviction.protects);
+    out.put("evict_protection_lifted", eviction.is_lock_protection_lifted);
+    out.put("evict_protection_refusing", eviction.is_full_of_protected_keys);
+    out.put("used_memory_lock_like", eviction.lock_like_bytes);
     let ratio = Value::Float(memory.fragmentation(), 2);
     out.put("allocator_frag_ratio", ratio.clone());
     out.put("allocator_frag_bytes", memory.fragmented_bytes());

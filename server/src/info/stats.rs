@@ -32,6 +32,8 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     let eviction = Eviction::of(node);
     out.put("evicted_keys", eviction.evicted_keys);
     out.put("refused_out_of_memory", eviction.refused);
+    out.put("evicted_lock_like_keys", eviction.evicted_lock_like_keys);
+    out.put("refused_by_evict_protection", eviction.refused_protected);
     out.put("evicted_clients", figures.evicted_clients);
     zeros(out, &["total_eviction_exceeded_time", "current_eviction_exceeded_time"]);
     out.put("keyspace_hits", lookups.hits);
@@ -69,12 +71,10 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
 }
 
 pub(super) fn keyspace(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
-    for db in 0..steadfast_core::access::DATABASES {
+    for db in node.machine().databases_in_use() {
         let stats = node.machine().database_stats(db);
-        if stats.keys > 0 {
-            let keys = format!("keys={},expires={},", stats.keys, stats.expires);
-            let ends = format!("avg_ttl={},subexpiry={}", stats.avg_ttl_ms, stats.subexpiry);
-            out.put(format!("db{db}"), keys + &ends);
-        }
+        let keys = format!("keys={},expires={},", stats.keys, stats.expires);
+        let ends = format!("avg_ttl={},subexpiry={}", stats.avg_ttl_ms, stats.subexpiry);
+        out.put(format!("db{db}"), keys + &ends);
     }
 }

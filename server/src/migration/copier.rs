@@ -1,11 +1,11 @@
 //! Writes what was read into a node: values by RESTORE, commands as they are. What there is not here is left out and counted, before it is
 //! sent: inside a transaction it would take the others along.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use steadfast_core::access::DATABASES;
 use steadfast_core::number::parse_int;
 use steadfast_core::reply::Reply;
+use steadfast_core::settings::DATABASES_MAX;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
@@ -15,11 +15,13 @@ use super::shared::Shared;
 use super::tally::Tally;
 use super::target::{Target, shortened};
 use crate::commands::find;
-use crate::redis_files::{Entry, Item, Kind, Usage};
+use crate::redis_files::{Entry, Item, Kind, Usage, convert_payload};
 
 const ASK_AGAIN: Duration = Duration::from_millis(20);
 /// What a node says that has no password.
 const NO_PASSWORD: &str = "without any password configured";
+/// What WAITAOF says on a node without persistence.
+const NO_PERSISTENCE: &str = "appendonly is disabled";
 /// Keys that are asked for at once when deadlines are put back.
 const KEYS_AT_ONCE: &[u8] = b"1000";
 const UNTOLD: &str = "the node that is written to does not tell its keys";
@@ -59,6 +61,8 @@ pub(super) struct Copier<S> {
     /// The database that the source has selected, and the one that the target has.
     db: u64,
     selected: u64,
+    /// The number of databases that the target has.
+    databases: u64,
     in_multi: bool,
 }
 
@@ -73,6 +77,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             evicted: 0,
             db: 0,
             selected: 0,
+            databases: 0,
             in_multi: false,
         }
     }
@@ -106,21 +111,37 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
 
     /// Says who writes. A node without a password takes any, which may stand in the environment for others.
     pub(super) async fn authenticate(&mut self, user: &str, password: &str) -> Result<(), String> {
-        let done = match user {
-            "" => self.ask_ok(&[b"AUTH", password.as_bytes()]).await,
-            user => self.ask_ok(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await,
+        loop {
+            let done = match user {
+                "" => self.ask_ok(&[b"AUTH", password.as_bytes()]).await,
+                user => self.ask_ok(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await,
+            };
+            match done {
+                Err(why) if why.contains("AUTH: LOADING") => sleep(ASK_AGAIN).await,
+                Err(why) if why.contains(NO_PASSWORD) => return Ok(()),
+                done => return done,
+            }
+        }
+    }
+
+    /// Whether the user `default` has a password on the target. It is assumed to have one if the target does not say.
+    pub(super) async fn has_default_password(&mut self) -> Result<bool, String> {
+        let Reply::Array(fields) = self.ask(&[b"ACL", b"GETUSER", b"default"]).await? else {
+            return Ok(true);
         };
-        done.or_else(|why| if why.contains(NO_PASSWORD) { Ok(()) } else { Err(why) })
+        let none = [Reply::bulk_owned("passwords"), Reply::Array(Vec::new())];
+        Ok(!fields.as_chunks::<2>().0.contains(&none))
     }
 
     /// Sees to it that what is written meets what was expected.
     pub(super) async fn begin(&mut self, before: Before) -> Result<(), String> {
         self.evicted = self.evicted_keys().await?;
+        self.databases = self.count_databases().await?;
         if before == Before::Kept {
             return Ok(());
         }
         let mut keys = 0;
-        for db in 0..DATABASES as u64 {
+        for db in 0..self.databases {
             keys += self.size_of(db).await?;
         }
         self.empties = keys > 0;
@@ -170,6 +191,34 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         ))
     }
 
+    /// Finds the target's number of databases by a binary search with SELECT, because the user may not be allowed to run CONFIG GET.
+    async fn count_databases(&mut self) -> Result<u64, String> {
+        let (mut present, mut absent) = (0, DATABASES_MAX as u64);
+        while absent - present > 1 {
+            let db = u64::midpoint(present, absent);
+            match self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await {
+                Ok(()) => present = db,
+                Err(why) if why.contains("DB index is out of range") => absent = db,
+                Err(why) => return Err(why),
+            }
+        }
+        self.ask_ok(&[b"SELECT", self.selected.to_string().as_bytes()]).await?;
+        Ok(absent)
+    }
+
+    /// Gives the target at least as many databases as a backup had, before its keys arrive.
+    async fn raise_databases(&mut self, count: &[u8]) -> Result<(), String> {
+        if parse_int(count).is_some_and(|count| count > self.databases as i64) {
+            self.ask_ok(&[b"CONFIG", b"SET", b"databases", count]).await?;
+            self.databases = self.count_databases().await?;
+        }
+        Ok(())
+    }
+
+    fn beyond_databases(&self, what: &str) -> String {
+        format!("{what} beyond database {} (raise the setting `databases`)", self.databases - 1)
+    }
+
     async fn size_of(&mut self, db: u64) -> Result<i64, String> {
         self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
         self.selected = db;
@@ -187,8 +236,11 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         match step {
             Step::Item(Item::Key(entry)) => self.restore(entry).await,
             Step::Item(Item::Foreign { db, key, kind }) => {
-                let Kind::Module(name) = kind else { return Ok(()) }; // others are taken
-                let what = format!("values of the module type {name}");
+                let what = match kind {
+                    Kind::Known => return Ok(()),
+                    Kind::Module(name) => format!("values of the module type {name}"),
+                    Kind::Array => "values of the type array".to_owned(),
+                };
                 self.tally.leave_out(what, &format!("{} in database {db}", shortened(&key)));
                 Ok(())
             }
@@ -197,15 +249,21 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                 let words: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &text];
                 self.target.send(&words, &mut self.tally).await
             }
-            Step::Item(Item::ModuleData(name)) => {
-                self.tally.leave_out("modules' own data".to_owned(), &name);
+            Step::Item(Item::Skipped(what)) => {
+                self.tally.skipped.insert(what);
                 Ok(())
+            }
+            Step::Item(Item::FencingToken(token)) => {
+                self.target.send(&[b"FENCEFLOOR", &token], &mut self.tally).await
             }
             Step::Item(Item::Setting(text)) => {
                 let Some(shared) = &mut self.shared else {
                     self.tally.left_alone += 1;
                     return Ok(());
                 };
+                if let Some(count) = text.strip_prefix(b"databases ") {
+                    return self.raise_databases(count).await;
+                }
                 match shared.take_setting(&text) {
                     Some(words) => self.target.send(&words, &mut self.tally).await,
                     None => Ok(()),
@@ -237,7 +295,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
 
     /// Selects a database; false if there is none of that number.
     async fn select(&mut self, db: u64) -> Result<bool, String> {
-        if db >= DATABASES as u64 {
+        if db >= self.databases {
             return Ok(false);
         }
         if self.selected != db {
@@ -255,7 +313,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             return Ok(());
         }
         if !self.select(db).await? {
-            self.tally.leave_out(format!("keys beyond database {}", DATABASES - 1), &named);
+            self.tally.leave_out(self.beyond_databases("keys"), &named);
             return Ok(());
         }
         let later = if self.puts_off() { PUT_OFF_MS } else { 0 };
@@ -275,6 +333,9 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             words.extend([name, number.as_bytes()]);
         }
         self.tally.keys += 1;
+        let has_passed =
+            |at| SystemTime::UNIX_EPOCH.elapsed().is_ok_and(|now| now >= Duration::from_millis(at));
+        self.tally.expired_keys += u64::from(expires_at.is_some_and(has_passed));
         self.target.send(&words, &mut self.tally).await
     }
 
@@ -291,6 +352,10 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             }
             b"MULTI" => self.in_multi = true,
             b"EXEC" => self.in_multi = false,
+            b"RESTORE" | b"RESTORE-ASKING" => convert_argument(words.get_mut(3)),
+            b"FUNCTION" if words.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"RESTORE")) => {
+                convert_argument(words.get_mut(2));
+            }
             _ => {}
         }
         let shown = String::from_utf8_lossy(&name).into_owned();
@@ -303,7 +368,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             return Ok(());
         }
         if !self.select(self.db).await? {
-            self.tally.leave_out(format!("commands beyond database {}", DATABASES - 1), &example);
+            self.tally.leave_out(self.beyond_databases("commands"), &example);
             return Ok(());
         }
         if self.puts_off() && put_off(&mut words) {
@@ -323,7 +388,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         self.target.finish(&mut self.tally).await?;
         self.look_at_evictions().await?;
         if self.puts_off() {
-            for db in 0..DATABASES as u64 {
+            for db in 0..self.databases {
                 if self.size_of(db).await? > 0 {
                     self.put_back().await?;
                     self.put_back_fields().await?;
@@ -336,7 +401,10 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             self.send_words(&words).await?;
         }
         self.target.finish(&mut self.tally).await?;
-        self.ask_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await?;
+        match self.ask_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
+            Err(why) if why.contains(NO_PERSISTENCE) => self.tally.is_in_memory_only = true,
+            synced => synced?,
+        }
         if let Some(words) = last {
             self.send_words(&words).await?; // who writes may have no right to ask for more behind it
             self.target.finish(&mut self.tally).await?;
@@ -428,6 +496,15 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             }
         }
         Ok(left)
+    }
+}
+
+/// Converts a payload of Redis 8 or Valkey 9 in a replicated command.
+fn convert_argument(payload: Option<&mut Vec<u8>>) {
+    if let Some(payload) = payload
+        && let Some(converted) = convert_payload(payload)
+    {
+        *payload = converted;
     }
 }
 

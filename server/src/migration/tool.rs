@@ -76,16 +76,17 @@ async fn import_files(args: &ImportArgs) -> Result<String, String> {
     }
     let copier = connect(&args.target, files.has_commands).await?;
     let tally = bring_in(copier, files, before(args)).await?;
-    judged(args, &tally, format!("imported {tally}; all of it is on the node's disk"))
+    judged(args, &tally, format!("imported {tally}; {}", tally.where_stored()))
 }
 
 async fn restore_backup(args: &RestoreArgs) -> Result<String, String> {
     let files = Files::rdb(&args.file);
     let mut copier = connect(&args.target, false).await?;
-    copier.shared = Some(Shared::new(args.target.user.as_deref().unwrap_or_default()));
+    let shared = Shared::new(args.target.user.as_deref().unwrap_or_default());
+    copier.shared = Some(shared.keeping_passwords(copier.has_default_password().await?));
     let before = if args.empty_first { Before::Emptied } else { Before::MustBeEmpty };
     let tally = bring_in(copier, files, before).await?;
-    let done = format!("restored {tally}; all of it is on the node's disk{}", tally.remarks());
+    let done = format!("restored {tally}; {}{}", tally.where_stored(), tally.remarks());
     if tally.is_whole() {
         return Ok(done);
     }
@@ -114,7 +115,7 @@ async fn bring_in(
 }
 
 /// Reads files to their end before anything is deleted for their sake.
-async fn read_through(files: &Files) -> Result<(), String> {
+pub(super) async fn read_through(files: &Files) -> Result<(), String> {
     let files = files.clone();
     for path in &files.paths {
         // What comes from a pipe comes once.

@@ -95,24 +95,50 @@ pub(crate) fn refusal(arguments: &[&str]) -> String {
 pub(crate) struct Node {
     pub(crate) port: u16,
     arguments: Vec<String>,
+    environment: Vec<(&'static str, PathBuf)>,
     child: Child,
 }
 
 impl Node {
     /// Starts a node on a port of its own; `more` are further arguments.
     pub(crate) fn start(dir: &Path, more: &[&str]) -> Self {
-        let port = free_port();
-        let mut arguments = vec!["server".to_owned(), "--port".to_owned(), port.to_string()];
-        arguments.push("--dir".to_owned());
-        arguments.push(dir.display().to_string());
-        arguments.extend(more.iter().map(|&word| word.to_owned()));
-        let child = Self::spawn(&arguments);
-        Self { port, arguments, child }
+        Self::launch(None, Vec::new(), dir, more)
     }
 
-    fn spawn(arguments: &[String]) -> Child {
+    /// Starts a node with these environment variables, which it keeps across restarts.
+    pub(crate) fn start_in(
+        environment: Vec<(&'static str, PathBuf)>,
+        dir: &Path,
+        more: &[&str],
+    ) -> Self {
+        Self::launch(None, environment, dir, more)
+    }
+
+    /// Starts a node on a port of its own, with a config file if one is given.
+    pub(crate) fn start_with_file(file: Option<&PathBuf>, dir: &Path, more: &[&str]) -> Self {
+        Self::launch(file, Vec::new(), dir, more)
+    }
+
+    fn launch(
+        file: Option<&PathBuf>,
+        environment: Vec<(&'static str, PathBuf)>,
+        dir: &Path,
+        more: &[&str],
+    ) -> Self {
+        let port = free_port();
+        let mut arguments = vec!["server".to_owned()];
+        arguments.extend(file.map(|file| file.display().to_string()));
+        arguments.extend(["--port".to_owned(), port.to_string(), "--dir".to_owned()]);
+        arguments.push(dir.display().to_string());
+        arguments.extend(more.iter().map(|&word| word.to_owned()));
+        let child = Self::spawn(&arguments, &environment);
+        Self { port, arguments, environment, child }
+    }
+
+    fn spawn(arguments: &[String], environment: &[(&str, PathBuf)]) -> Child {
         let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
         steadfast(&words)
+            .envs(environment.iter().cloned())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
@@ -134,7 +160,18 @@ impl Node {
     pub(crate) fn restart_once_with(&mut self, more: &[&str]) {
         let more = more.iter().map(|&word| word.to_owned());
         let arguments: Vec<String> = self.arguments.iter().cloned().chain(more).collect();
-        self.child = Self::spawn(&arguments);
+        self.child = Self::spawn(&arguments, &self.environment);
+    }
+
+    /// Kills it, and starts it with the same arguments and these.
+    pub(crate) fn kill_and_restart_with(&mut self, more: &[&str]) {
+        self.kill();
+        self.restart_once_with(more);
+    }
+
+    /// The id of its process.
+    pub(crate) fn process_id(&self) -> u32 {
+        self.child.id()
     }
 
     /// What it says on standard error when it must refuse to start again.

@@ -4,6 +4,7 @@ import collections
 import concurrent.futures
 import contextlib
 import random
+import threading
 import time
 
 import pytest
@@ -317,7 +318,11 @@ def test_full_cluster_survives_oversized_requests_and_kills(start_limited_nodes,
     nodes, rng, outcomes = start_limited_nodes(3), random.Random(), collections.Counter()
     writers = [Writer(node, seed) for seed, node in enumerate(nodes)]
 
+    not_recovering = threading.Event()
+    not_recovering.set()
+
     def send_oversized():
+        not_recovering.wait()
         commands, in_transaction = oversized_commands(rng), rng.random() < 0.3
         pipeline = connect(rng.choice(nodes)).pipeline(transaction=in_transaction)
         for command in commands:
@@ -340,10 +345,15 @@ def test_full_cluster_survives_oversized_requests_and_kills(start_limited_nodes,
                     victims = nodes if second % (4 * SECONDS_BETWEEN_KILLS) == 0 else [rng.choice(nodes)]
                     for node in victims:
                         node.kill()
-                    for node in victims:
-                        node.start()
-                    for node in victims:
-                        node.wait()
+                    # The nodes share the CPUs, so a restarted node cannot catch up while the others apply slow requests without a break.
+                    not_recovering.clear()
+                    try:
+                        for node in victims:
+                            node.start()
+                        for node in victims:
+                            node.wait()
+                    finally:
+                        not_recovering.set()
         load.wait_for_progress()
 
     def digests():

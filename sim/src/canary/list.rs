@@ -4,8 +4,8 @@
 use steadfast_core::canary::Canary;
 
 use super::{
-    COVERAGE, Entry, Planted, TWINS, clients, copies, disk, fields, memory, messages, queues,
-    snapshots, streams,
+    COVERAGE, Entry, Planted, TWINS, clients, clocks, copies, disk, fields, memory, messages,
+    queues, snapshots, streams,
 };
 
 /// All planted bugs.
@@ -84,6 +84,8 @@ pub const ALL: &[Entry] = &[
     streams::GIVEN_STAYS_NEW,
     streams::ONE_READER_WOKEN,
     memory::LOCKS_EVICTED,
+    memory::PROTECTED_KEYS_EVICTED,
+    memory::EXPIRING_LISTS_KEPT,
     memory::CHANGED_EVICTED,
     memory::GROWTH_UNCHARGED,
     memory::BUDGET_OF_REPLICA,
@@ -127,7 +129,7 @@ pub const ALL: &[Entry] = &[
     Entry::new(
         "clock-ahead",
         Planted::ClockAhead,
-        "the clock of a node that is said to be kept in time is a second ahead",
+        "clocks that are said to be kept in time are a second ahead",
         &["log-time"],
     ),
     Entry::new(
@@ -272,6 +274,13 @@ pub const ALL: &[Entry] = &[
         &["one-log", "promise", "durability", "one-leader", "stale-read"],
     )
     .found_in("wiped-founder", 10),
+    Entry::new(
+        "cluster-secret-not-stored",
+        Planted::Inside(Canary::ClusterSecretNotStored),
+        "a member has lost the generated cluster secret when it restarts",
+        &["progress", "service"],
+    )
+    .found_in("interrupted-formation", 10),
     Entry::new(
         "snapshot-of-earlier-members",
         Planted::Inside(Canary::SnapshotOfEarlierMembers),
@@ -565,6 +574,10 @@ pub const ALL: &[Entry] = &[
         &["log-time", "lock-kept"],
     )
     .found_in("paused-newcomer", 600),
+    clocks::KEYS_EXPIRE_BY_WALL_TIME,
+    clocks::MINORITY_STEPS_WALL_TIME,
+    clocks::WALL_TIME_NEVER_STEPS,
+    clocks::DOWNTIME_BY_OWN_CLOCK,
     // ---- what commands do --------------------------------------------------------------------------------------------
     Entry::new(
         "latest-ignored",

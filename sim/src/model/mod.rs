@@ -27,6 +27,9 @@ mod waiting;
 pub use channels::ends_connection;
 pub use waiting::patience_ms;
 
+/// The prefix of the keys that `evict-protect-keys` names in the scenario `full-cache`.
+pub const PROTECTED_PREFIX: &[u8] = b"protected:";
+
 /// A key's life between two changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
@@ -94,6 +97,10 @@ pub struct Model {
     caller: Option<ConnectionId>,
     gateways: BTreeMap<u64, Gateway>,
     stamp: u64,
+    /// Wall time minus `stamp`.
+    wall_offset: i64,
+    /// That offset from each index on at which it changed.
+    wall_offsets: BTreeMap<u64, i64>,
     position: Position,
     /// Stamp after each index.
     stamps: BTreeMap<u64, u64>,
@@ -144,6 +151,9 @@ impl Model {
             let wrong = |error: entry::EntryError| format!("entry {index}: {error}");
             let (stamp, ops) = entry::decode_entry(payload).map_err(wrong)?;
             self.stamp = self.stamp.max(stamp.time.0);
+            if std::mem::replace(&mut self.wall_offset, stamp.wall_offset.0) != self.wall_offset {
+                self.wall_offsets.insert(index, self.wall_offset);
+            }
             self.end_keys();
             self.time_out(&mut executed);
             for op in ops {
@@ -249,7 +259,7 @@ impl Model {
                 self.evict(pairs);
                 continue;
             }
-            if request.client == entry::NODE_ITSELF && calls.first().is_some_and(is_about_memory) {
+            if request.client == entry::NODE_ITSELF && calls.first().is_some_and(is_about_node) {
                 continue;
             }
             self.caller = Some(connection_of(parcel, &request));
@@ -286,12 +296,15 @@ impl Model {
         Ok(())
     }
 
-    /// Keys go that have not changed since they were chosen, which each one's revision says.
+    /// Keys go that have not changed since they were chosen, which each one's revision says. Named keys and queues without a TTL stay.
     fn evict(&mut self, pairs: &[Vec<u8>]) {
         let (pairs, _) = pairs.as_chunks::<2>();
         for [key, revision] in pairs {
             let revision = revision.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-            if !self.has_changed_since(key, revision) {
+            let is_lasting = self.items.get(key).is_some_and(|item| item.deadline.is_none());
+            let is_queue = key.starts_with(lists::PREFIX) && is_lasting;
+            let is_protected = is_queue || key.starts_with(PROTECTED_PREFIX);
+            if !is_protected && !self.has_changed_since(key, revision) {
                 self.delete(key);
             }
         }
@@ -415,7 +428,8 @@ impl Model {
         };
         let Value::Int(answer) = reply else { return false };
         if name.ends_with(b"PEXPIRETIME") {
-            return *answer == deadline as i64;
+            let offset = self.wall_offsets.range(..=index).next_back().map_or(0, |(_, ms)| *ms);
+            return *answer == deadline as i64 + offset;
         }
         // The clock has gone on since the entry, but not further than real time.
         let latest = real.map_or(u64::MAX, |real| real.to_ms);
@@ -427,6 +441,11 @@ impl Model {
             _ => ms,
         };
         (rounded(least)..=rounded(most)).contains(answer)
+    }
+
+    /// Wall time of the last entry.
+    fn wall_ms(&self) -> i64 {
+        self.stamp as i64 + self.wall_offset
     }
 
     /// The last stamp up to an entry.
@@ -469,10 +488,13 @@ impl Model {
     }
 }
 
-/// Whether a node reports which keys were read, or how much data a node can hold. The model needs neither.
-fn is_about_memory(call: &Argv) -> bool {
+/// Whether a node reports which keys were read, how much data it can hold, or what it was started with. The model needs none of these.
+fn is_about_node(call: &Argv) -> bool {
     let is = |at: usize, word: &[u8]| call.get(at).is_some_and(|own| own == word);
-    is(0, b"USED") || is(0, b"REMOVED") || is(0, b"CONFIG") && is(2, b"room-bytes")
+    is(0, b"USED")
+        || is(0, b"CONFIGURE")
+        || is(0, b"REMOVED")
+        || is(0, b"CONFIG") && is(2, b"room-bytes")
 }
 
 fn connection_of(parcel: &entry::Parcel<'_>, request: &entry::Request<'_>) -> ConnectionId {

@@ -23,8 +23,10 @@ mod figure_8;
 mod flapping_node;
 mod flushed_state;
 mod fsyncgate;
+mod full_cache;
 mod full_disk;
 mod full_memory;
+pub(crate) mod interrupted_formation;
 mod jobs;
 mod leases;
 mod listeners;
@@ -120,6 +122,11 @@ pub const ALL: &[Scenario] = &[
         name: "full-memory",
         story: "the faults of the swarm, over keys that are evicted all the time; locks are not",
         plan: full_memory::plan,
+    },
+    Scenario {
+        name: "full-cache",
+        story: "the faults of the swarm, with a flood of lock-like cache entries and expiring lists beside a lock and a queue",
+        plan: full_cache::plan,
     },
     Scenario {
         name: "oversized",
@@ -287,6 +294,11 @@ pub const ALL: &[Scenario] = &[
         plan: members::cut_while_joint,
     },
     Scenario {
+        name: interrupted_formation::NAME,
+        story: "nodes are killed or lose power while they share a generated secret and form their cluster",
+        plan: interrupted_formation::plan,
+    },
+    Scenario {
         name: "wiped-founder",
         story: "the node that began a cluster by itself gets an empty disk, and starts with its old flags",
         plan: members::wiped_founder,
@@ -300,6 +312,16 @@ pub const ALL: &[Scenario] = &[
         name: "clock-jump",
         story: "wall clocks jump by hours and leaders change; log time does not notice",
         plan: clock_jump::plan,
+    },
+    Scenario {
+        name: "clock-step",
+        story: "the clocks of a majority are set by minutes or hours; wall time follows them, and TTLs do not change",
+        plan: clock_jump::majority_steps,
+    },
+    Scenario {
+        name: "wrong-clock",
+        story: "one clock of three is hours off while leaders change and all nodes lose power; the cluster's time ignores it",
+        plan: clock_jump::one_is_wrong,
     },
     Scenario {
         name: "expiry-handover",

@@ -10,8 +10,9 @@ use std::time::{Duration, SystemTime};
 use prost::Message as _;
 use steadfast_core::machine::SEMANTICS_LEVEL;
 use steadfast_replication::formation::Member;
+use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::wire::PeerFrame;
-use steadfast_server::config::Config;
+use steadfast_server::config::{Config, ServerMode};
 use steadfast_server::{Parts, Placement, run};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
@@ -24,20 +25,22 @@ use super::stops::IN_ORDER;
 use super::{NodeHandle, World};
 use crate::canary::Planted;
 use crate::check::promise::Promises;
+use crate::check::wall_time::ClockHistory;
 use crate::client::{Client, Notebook};
 use crate::draw::Draws;
 use crate::evidence::NodeObserver;
 use crate::happened::Happened;
+use crate::model::PROTECTED_PREFIX;
 use crate::plan::{ClockPlan, Head, Plan};
 use crate::ports::clock::{EPOCH_MS, SimClock};
 use crate::ports::disk::SharedPlatter;
 use crate::ports::heap;
 use crate::ports::net::{CLIENT_PORT, Outside, PEER_PORT, Tap, TurmoilNet, Weather};
 use crate::ports::pause::Pausable;
-use crate::scenario::{NO_OPS, SWARM};
+use crate::scenario::{NO_OPS, SWARM, interrupted_formation};
 use crate::trace::{Message, SharedTrace, What, Who, note};
 use crate::workload::calls::Attendant;
-use crate::workload::{Shared, Work};
+use crate::workload::{Kind, Shared, Work};
 
 /// The host of all clients: a host costs a turn of its own runtime in each millisecond, and all faults mean all clients.
 pub(super) const CLIENTS: &str = "clients";
@@ -110,6 +113,7 @@ impl World<'_> {
             spoilt: BTreeMap::new(),
             backups: Vec::new(),
             happened: Happened::default(),
+            clock_history: ClockHistory::default(),
         };
         world.note(plan.to_string());
         world
@@ -166,6 +170,7 @@ fn config_of(id: u64, plan: &Plan) -> Config {
     Config {
         port: CLIENT_PORT,
         protected_mode: false, // clients are other hosts
+        mode: ServerMode { cluster_enabled: true, ..ServerMode::default() }, // clients ask CLUSTER SLOTS
         node_id: id,
         members: match id {
             _ if count == 1 => Vec::new(),
@@ -173,6 +178,7 @@ fn config_of(id: u64, plan: &Plan) -> Config {
             _ => (1..=founders).map(member).collect(),
         },
         join: id > founders,
+        cluster_secret: configured_secret(head),
         segment_bytes: head.segment_bytes,
         snapshot_log_bytes: if log_grows(head) { 0 } else { head.snapshot_log_bytes },
         snapshot_log_bytes_min: head.snapshot_log_bytes / LOG_GROWTH,
@@ -190,20 +196,38 @@ fn config_of(id: u64, plan: &Plan) -> Config {
     }
 }
 
+/// Every other seed generates its secret. Nodes that join need a configured one. So do the early seeds with emptied disks: the injected
+/// bugs that they search for show only after authentication.
+fn configured_secret(head: &Head) -> ClusterSecret {
+    let may_generate = head.spares == 0 && (head.rotten.is_empty() || head.seed >= SHORT_FROM_SEED);
+    if may_generate && (head.seed % 2 == 1 || head.scenario == interrupted_formation::NAME) {
+        return ClusterSecret::default();
+    }
+    ClusterSecret::parse("the secret of the simulation").expect("it is one value")
+}
+
 /// What all nodes are set to from the beginning.
 fn shared_settings(head: &Head) -> BTreeMap<&'static str, String> {
-    let policies = ["allkeys-lru", "allkeys-lfu", "allkeys-random"];
+    let mut policies = vec!["allkeys-lru", "allkeys-lfu", "allkeys-random"];
+    let mut protected = "lock".to_owned();
+    if head.mix.kinds.contains(&Kind::Cache) {
+        policies.extend(["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"]);
+        protected = format!("{}*", String::from_utf8_lossy(PROTECTED_PREFIX));
+    }
     let policy = policies.get(head.seed as usize % policies.len()).copied().unwrap_or_default();
-    let settings =
-        [("maxmemory", head.maxmemory.to_string()), ("maxmemory-policy", policy.to_owned())];
+    let settings = [
+        ("maxmemory", head.maxmemory.to_string()),
+        ("maxmemory-policy", policy.to_owned()),
+        ("evict-protect-keys", protected),
+    ];
     if head.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() }
 }
 
-/// A node's clock, with what is planted in the first one's.
+/// A node's clock, with its planted bug.
 fn clock_of(id: u64, plan: ClockPlan, planted: Option<Planted>) -> SimClock {
-    let is = |bug| planted == Some(bug) && id == 1;
-    let ahead_ms = if is(Planted::ClockAhead) { AHEAD_MS } else { 0 };
-    SimClock::new(plan.drift_ppm, plan.skew_ms + ahead_ms).straying(is(Planted::MachineTime))
+    let strays = planted == Some(Planted::MachineTime) && id == 1;
+    let ahead_ms = if planted == Some(Planted::ClockAhead) { AHEAD_MS } else { 0 };
+    SimClock::new(plan.drift_ppm, plan.skew_ms + ahead_ms).straying(strays)
 }
 
 fn network<'a>(head: &Head) -> Sim<'a> {
@@ -273,6 +297,7 @@ fn add_node(
             observer: Rc::new(observer),
             placement: Placement::Tasks,
             predecessor: None,
+            rdb_directory: None,
             questions: None,
         };
         let level = SEMANTICS_LEVEL + u32::from(next_release.get());

@@ -10,11 +10,14 @@ use crate::collections::{Consumer, Entry, Group, Id, Ledger, Pending, Stream};
 use crate::commands::args::Args;
 use crate::commands::lookup::wrong_subcommand;
 use crate::commands::repetition::refuse_repetition;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::commands::{
+    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
+};
 use crate::error::{ReplyError, Result};
 use crate::events::Class;
 use crate::number::{int_bytes, parse_int};
 use crate::reply::Reply;
+use crate::stamp::Now;
 
 /// Entries that XAUTOCLAIM looks at for each that it may claim.
 const LOOKED_AT: usize = 10;
@@ -31,7 +34,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XACK",
             arity: Arity::AtLeast(4),
-            keys: Keys::at(1),
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
             flags: Flags::FAST,
             handler: Handler::Write(xack),
             docs: Docs {
@@ -44,8 +47,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XAUTOCLAIM",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
-            flags: Flags::FAST,
+            keys: Keys::at(1, KeyFlags::RW_DELETE),
+            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
             handler: Handler::Write(xautoclaim),
             docs: Docs {
                 summary: "Changes, or acquires, ownership of messages in a consumer group, as if the messages were delivered to as consumer group member.",
@@ -57,8 +60,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XCLAIM",
             arity: Arity::AtLeast(6),
-            keys: Keys::at(1),
-            flags: Flags::FAST,
+            keys: Keys::at(1, KeyFlags::RW_UPDATE),
+            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
             handler: Handler::Write(xclaim),
             docs: Docs {
                 summary: "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a consumer group member.",
@@ -70,7 +73,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|CREATE",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_INSERT),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(xgroup_create),
             docs: Docs {
@@ -83,7 +86,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|CREATECONSUMER",
             arity: Arity::Exactly(5),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_INSERT),
             flags: Flags::DENY_OOM,
             handler: Handler::Write(xgroup_createconsumer),
             docs: Docs {
@@ -96,7 +99,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|DELCONSUMER",
             arity: Arity::Exactly(5),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_DELETE),
             flags: Flags::NONE,
             handler: Handler::Write(xgroup_delconsumer),
             docs: Docs {
@@ -109,7 +112,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|DESTROY",
             arity: Arity::Exactly(4),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_DELETE),
             flags: Flags::NONE,
             handler: Handler::Write(xgroup_destroy),
             docs: Docs {
@@ -135,7 +138,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XGROUP|SETID",
             arity: Arity::AtLeast(5),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RW_UPDATE),
             flags: Flags::NONE,
             handler: Handler::Write(xgroup_setid),
             docs: Docs {
@@ -148,8 +151,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XPENDING",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(1),
-            flags: Flags::NONE,
+            keys: Keys::at(1, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(xpending),
             docs: Docs {
                 summary: "Returns the information and entries from a stream consumer group's pending entries list.",
@@ -370,7 +373,7 @@ fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let words = args.rest();
     tx.view().work().search(SEARCHES * words.len());
     let ids: Vec<Id> = words.iter().map_while(|word| id(word).ok()).collect();
-    let last = claim.options(&words[ids.len()..])?;
+    let last = claim.options(&words[ids.len()..], tx.present())?;
     refuse_repetition(ids.iter(), || {
         let entry = |id: &Id| stream.and_then(|stream| stream.get(*id));
         let fields = ids.iter().filter_map(entry).flat_map(Entry::fields);
@@ -399,7 +402,7 @@ fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 impl Claim<'_> {
     /// Reads what stands behind the ids; answers the last id that the group is to have been given at least.
-    fn options(&mut self, words: &[&[u8]]) -> Result<Id> {
+    fn options(&mut self, words: &[&[u8]], now: Now) -> Result<Id> {
         let (mut words, mut last) = (words.iter().copied(), Id::MIN);
         while let Some(word) = words.next() {
             let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
@@ -417,10 +420,12 @@ impl Claim<'_> {
                 Some(())
             } else if is("IDLE") {
                 let idle = number("ERR Invalid IDLE option argument for XCLAIM")?;
-                idle.map(|idle| self.at = self.sane((self.now as i64).saturating_sub(idle)))
+                idle.map(|idle| {
+                    self.at = Self::sane((now.wall_ms() as i64).saturating_sub(idle), now)
+                })
             } else if is("TIME") {
                 let at = number("ERR Invalid TIME option argument for XCLAIM")?;
-                at.map(|at| self.at = self.sane(at))
+                at.map(|at| self.at = Self::sane(at, now))
             } else if is("RETRYCOUNT") {
                 let count = number("ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
                 count.map(|count| self.deliveries = u64::try_from(count).ok())
@@ -437,9 +442,9 @@ impl Claim<'_> {
         Ok(last)
     }
 
-    /// A time that is to come, or never was, is now: clients count by clocks of their own.
-    fn sane(&self, at: i64) -> u64 {
-        u64::try_from(at).ok().filter(|at| *at <= self.now).unwrap_or(self.now)
+    /// The log time of a Unix time. A time that is to come, or never was, is now: clients count by clocks of their own.
+    fn sane(at: i64, now: Now) -> u64 {
+        u64::try_from(at).map_or(now.time, |at| now.wall_offset.to_log(at).min(now.time)).0
     }
 }
 

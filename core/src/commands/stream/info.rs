@@ -9,13 +9,14 @@ use crate::access::View;
 use crate::collections::{Consumer, Group, Id, Pending, Stream};
 use crate::commands::args::Args;
 use crate::commands::lookup::wrong_subcommand;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::commands::{
+    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
+};
 use crate::error::{ReplyError, Result};
 use crate::number::parse_int;
 use crate::reply::Reply;
+use crate::stamp::UnixMillis;
 
-/// Entries in a node of Redis's, which counts them.
-const NODE_ENTRIES: usize = 100;
 /// What FULL shows of each list if it is not told.
 const SHOWN: usize = 10;
 /// Bytes of a reply that describes a group or a consumer.
@@ -27,8 +28,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XINFO|CONSUMERS",
             arity: Arity::Exactly(4),
-            keys: Keys::at(2),
-            flags: Flags::NONE,
+            keys: Keys::at(2, KeyFlags::RO_ACCESS),
+            flags: Flags::NONDETERMINISTIC,
             handler: Handler::Read(consumers),
             docs: Docs {
                 summary: "Returns a list of the consumers in a consumer group.",
@@ -40,7 +41,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XINFO|GROUPS",
             arity: Arity::Exactly(3),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(groups),
             docs: Docs {
@@ -66,7 +67,7 @@ pub(in crate::commands) const FAMILY: Family = Family {
         CommandSpec {
             name: "XINFO|STREAM",
             arity: Arity::AtLeast(3),
-            keys: Keys::at(2),
+            keys: Keys::at(2, KeyFlags::RO_ACCESS),
             flags: Flags::NONE,
             handler: Handler::Read(stream),
             docs: Docs {
@@ -180,7 +181,7 @@ fn stream<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         _ => return Err(wrong()),
     };
     let (head, first) = (stream.head(), stream.first());
-    let nodes = stream.len().div_ceil(NODE_ENTRIES) as i64;
+    let nodes = stream.node_count() as i64;
     let mut about = fields([
         ("length", Reply::Int(stream.len() as i64)),
         ("radix-tree-keys", Reply::Int(nodes)),
@@ -219,7 +220,7 @@ fn full_group<'a>(
     let pending = ledger.pending_from(group, Id::MIN).take(count);
     let pending = pending.take_while(|_| view.budget().admits(ENTRY_BYTES)).map(|pending| {
         let owner = Reply::bulk(ledger.owner(group, &pending));
-        let [id, at, times] = delivery(&pending);
+        let [id, at, times] = delivery(view, &pending);
         Reply::Array([id, owner, at, times].into())
     });
     let consumers = ledger.consumers(group).take_while(|_| view.budget().admits(ABOUT_BYTES));
@@ -230,11 +231,11 @@ fn full_group<'a>(
             .take(count)
             .take_while(|_| view.budget().admits(ENTRY_BYTES));
         let owned = owned.filter_map(|id| ledger.pending(group, id));
-        let owned = owned.map(|pending| Reply::Array(delivery(&pending).into()));
+        let owned = owned.map(|pending| Reply::Array(delivery(view, &pending).into()));
         Reply::Map(fields([
             ("name", Reply::bulk(name)),
-            ("seen-time", int(consumer.seen)),
-            ("active-time", consumer.active.map_or(Reply::Int(-1), int)),
+            ("seen-time", date(view, consumer.seen)),
+            ("active-time", consumer.active.map_or(Reply::Int(-1), |at| date(view, at))),
             ("pel-count", Reply::Int(ledger.owned_count(&consumer) as i64)),
             ("pending", Reply::Array(owned.collect())),
         ]))
@@ -258,6 +259,12 @@ fn full_group<'a>(
     Reply::Map(about)
 }
 
-fn delivery(pending: &Pending) -> [Reply<'static>; 3] {
-    [show(pending.id), int(pending.at), int(pending.deliveries)]
+fn delivery(view: &View<'_>, pending: &Pending) -> [Reply<'static>; 3] {
+    let at = if pending.is_given_back() { int(pending.at) } else { date(view, pending.at) };
+    [show(pending.id), at, int(pending.deliveries)]
+}
+
+/// An instant of log time as a Unix time.
+fn date(view: &View<'_>, at: u64) -> Reply<'static> {
+    int(view.wall_offset().to_wall(UnixMillis(at)))
 }
