@@ -65,8 +65,9 @@ impl<C: Clock> Shell<C> {
         let latest = UnixMillis(0);
         let mut line = client.line.borrow_mut();
         let session = client.session.borrow();
-        let password = session.credential.provisional(self.machine.last_stamp().time);
-        let password = password.filter(|_| !self.is_alone() && client.id != entry::NODE_ITSELF);
+        let applied = self.machine.last_stamp().time;
+        let may_be_revoked = !self.is_alone() && client.id != entry::NODE_ITSELF;
+        let password = session.credential.provisional(applied).filter(|_| may_be_revoked);
         let (batches, config) = (&mut self.batches, &self.config);
         let mut take_along = |ticket, read: &WaitingRead| {
             let argv = read.command.first();
@@ -74,7 +75,7 @@ impl<C: Clock> Shell<C> {
                 config.encode_as(
                     open,
                     &read.user,
-                    password.filter(|_| read.user == session.user),
+                    read.credential.provisional(applied).filter(|_| may_be_revoked),
                     |open| {
                         entry::push_command(open, client.id, latest, read.db as u16, &argv);
                     },

@@ -26,7 +26,7 @@ use crate::budget::Account;
 use crate::dump::Dump;
 use crate::output_limit::OutputLimit;
 use crate::packed::PackedCommands;
-use crate::permission::UserName;
+use crate::permission::{Credential, UserName};
 use crate::pubsub::is_subscription;
 use crate::refusal;
 use crate::resp::Protocol;
@@ -68,6 +68,8 @@ pub(crate) struct WaitingRead {
     pub(crate) db: usize,
     /// Who asks.
     pub(crate) user: UserName,
+    /// The login under which it was sent. The connection may have another one by now.
+    pub(crate) credential: Credential,
     pub(crate) command: PackedCommands,
     /// What it may miss.
     pub(crate) consistency: Consistency,

@@ -256,13 +256,16 @@ impl<C: Clock> Shell<C> {
                 match contain_read(run) {
                     ReadOutcome::Reply(reply) => answer(client, facts, &reply),
                     ReadOutcome::AwaitStamp(_) => {
-                        self.enqueue_read(client, waiting_read(facts, argv, Purpose::Answer));
+                        self.enqueue_read(
+                            client,
+                            waiting_read(client, facts, argv, Purpose::Answer),
+                        );
                     }
                 }
             }
             Some(read) if !self.logs_reads(facts) => self.read(client, facts, read, argv),
             None if self.machine.is_read_only_script(spec, argv) && !self.logs_reads(facts) => {
-                self.enqueue_read(client, waiting_read(facts, argv, Purpose::Script));
+                self.enqueue_read(client, waiting_read(client, facts, argv, Purpose::Script));
             }
             _ => {
                 if let Handler::Unless { no_op, .. } = spec.handler
@@ -365,7 +368,7 @@ impl<C: Clock> Shell<C> {
                 }
             }
         }
-        self.enqueue_read(client, waiting_read(facts, argv, Purpose::Answer));
+        self.enqueue_read(client, waiting_read(client, facts, argv, Purpose::Answer));
     }
 
     fn run_local(
@@ -406,7 +409,7 @@ impl<C: Clock> Shell<C> {
                 answer(client, facts, &Reply::Error(refusal::NO_REPLICAS));
             }
             LocalHandler::Dump => {
-                self.enqueue_read(client, waiting_read(facts, argv, Purpose::Dump));
+                self.enqueue_read(client, waiting_read(client, facts, argv, Purpose::Dump));
                 client.line.borrow_mut().stalled = true; // nothing comes behind it
             }
             LocalHandler::Exec => {
@@ -491,7 +494,7 @@ impl<C: Clock> Shell<C> {
             refusal::TRANSACTION_TOO_LARGE
         } else if client.account.set_session(session.memory_bytes(argv)) {
             drop(session);
-            self.enqueue_read(client, waiting_read(facts, argv, Purpose::Watch));
+            self.enqueue_read(client, waiting_read(client, facts, argv, Purpose::Watch));
             // What follows may need the precondition (EXEC), so it waits until there is one.
             let mut line = client.line.borrow_mut();
             line.stalled = !line.is_empty() && !is_planted(Canary::WatchNotAwaited);
@@ -710,7 +713,7 @@ fn leaves_multi(found: Found) -> bool {
     }
 }
 
-fn waiting_read(facts: &Facts, argv: &[&[u8]], purpose: Purpose) -> WaitingRead {
+fn waiting_read(client: &Client, facts: &Facts, argv: &[&[u8]], purpose: Purpose) -> WaitingRead {
     let command = PackedCommands::of(argv);
     let (protocol, db, user) = (facts.protocol, facts.db, facts.user.clone());
     // An old precondition would only let EXEC fail, and an old backup may lack what somebody counts on.
@@ -721,6 +724,7 @@ fn waiting_read(facts: &Facts, argv: &[&[u8]], purpose: Purpose) -> WaitingRead 
         protocol,
         db,
         user,
+        credential: client.session.borrow().credential,
         command,
         consistency,
         purpose,

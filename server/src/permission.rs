@@ -332,10 +332,29 @@ impl<C: Clock> Shell<C> {
             };
             let must_go = |client: &&Client| now.as_ref().is_none_or(|now| !may_stay(client, now));
             self.clients_of(name).filter(must_go).for_each(expel);
+            if let Some(now) = now {
+                self.drop_revoked_reads(name, now, *time);
+            }
         }
         events.disconnected.iter().flat_map(|name| self.clients_of(name)).for_each(expel);
         if events.is_file_loaded {
             self.note_files_synchronized();
+        }
+    }
+
+    /// Closes the connections that have a waiting read from a login that a change to `user` has overtaken. A later command of a pipeline
+    /// may have replaced that login, so the session does not tell.
+    fn drop_revoked_reads(&self, name: &[u8], user: &User, changed: UnixMillis) {
+        let is_revoked = |read: &WaitingRead| {
+            read.user.as_deref().unwrap_or(DEFAULT) == name
+                && read.credential.was_revoked(user, changed)
+        };
+        for client in self.clients.values() {
+            let mut line = client.line.borrow_mut();
+            if line.has_read(is_revoked) {
+                line.abandon();
+                line.wake();
+            }
         }
     }
 

@@ -136,13 +136,18 @@ impl<C: Clock> Shell<C> {
             self.activity.refuse(Some(spec.name), &error);
             return answer_head(client, self.machine.applied_index(), Reply::Error(error));
         }
-        let deadline = self.deadline();
+        let (deadline, applied) = (self.deadline(), self.machine.last_stamp().time);
         client.line.borrow_mut().batch_head_read(|ticket, read| {
             self.batches.push(deadline, (Rc::clone(client), ticket), |open| {
-                self.config.encode_as(open, &read.user, None, |open| {
-                    let argv = read.command.first();
-                    entry::push_command(open, client.id, UnixMillis(0), read.db as u16, &argv);
-                });
+                self.config.encode_as(
+                    open,
+                    &read.user,
+                    read.credential.provisional(applied),
+                    |open| {
+                        let argv = read.command.first();
+                        entry::push_command(open, client.id, UnixMillis(0), read.db as u16, &argv);
+                    },
+                );
             });
         });
         self.wakes.flush.notify_one();

@@ -1,8 +1,14 @@
-//! Access to the read at the head of a client's reply queue, for read-only scripts, which run while the queue is not borrowed.
+//! Access to the reads in a client's reply queue, mainly for read-only scripts, which run while the queue is not borrowed.
 
 use super::{Line, Place, WaitingRead};
 
 impl Line {
+    /// Whether any read that has not run meets the condition.
+    pub(crate) fn has_read(&self, condition: impl Fn(&WaitingRead) -> bool) -> bool {
+        self.reads > 0
+            && self.places.iter().any(|place| matches!(place, Place::Read(read) if condition(read)))
+    }
+
     /// The read at the head of the queue, if there is one.
     pub(crate) fn head_read(&mut self) -> Option<&mut WaitingRead> {
         match self.places.front_mut()? {

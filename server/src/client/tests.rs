@@ -7,6 +7,7 @@ fn read(word: &[u8]) -> Place {
         protocol: Protocol::Resp2,
         db: 0,
         user: None,
+        credential: Credential::default(),
         command: PackedCommands::of(&[word]),
         consistency: Consistency::Linearizable,
         purpose: Purpose::Answer,

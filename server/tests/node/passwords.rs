@@ -75,12 +75,14 @@ fn acl_load_leaves_requirepass_alone() {
     assert_logins(&cluster.nodes, &["new"], &["", "old", "bob b"]);
 }
 
-/// A node that has missed a revocation may accept the old password, but the client neither writes nor stays connected.
+/// A node that has missed a revocation may accept the old password, but the client neither reads, writes nor stays connected.
 #[test]
 fn a_lagging_node_does_not_serve_a_revoked_password() {
-    let cluster = Cluster::start(&["--requirepass", "old"]);
-    assert_logins(&cluster.nodes, &["old"], &[]);
+    let cluster =
+        Cluster::start(&["--requirepass", "old", "--user", "weak", "on", ">w", "~*", "+set"]);
     let mut admin = log_in(&cluster.nodes[0], "old");
+    run(&mut admin, "SET key confidential");
+    assert_logins(&cluster.nodes, &["old"], &[]);
     cluster.nodes[2].pause();
     // More than a socket holds, so the paused node has not received the revocation when the other nodes are paused.
     let value = "v".repeat(1 << 20);
@@ -92,7 +94,27 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
     let mut late = Client::connect(cluster.nodes[2].port).expect("it listens");
     run(&mut late, "AUTH old");
     late.send(&["SET", "forbidden", "1"]).expect("the node reads");
+    // What follows a read in its pipeline must not hide the login under which it was sent.
+    let readers = [
+        "GET key\r\n",
+        "GET key\r\nRESET\r\n",
+        "GET key\r\nEXEC\r\n",
+        "GET key\r\nAUTH weak w\r\n",
+        "GET key\r\nAUTH weak w\r\nSET other 1\r\n",
+        "MULTI\r\nGET key\r\nAUTH weak w\r\nEXEC\r\n",
+    ]
+    .map(|pipeline| {
+        let mut reader = Client::connect(cluster.nodes[2].port).expect("it listens");
+        reader.send_raw(format!("AUTH old\r\n{pipeline}").as_bytes()).expect("the node reads");
+        assert_eq!(words(&reader.receive().expect("AUTH needs no majority")), "OK");
+        (pipeline, reader)
+    });
     cluster.nodes[..2].iter().for_each(|node| node.signal("CONT"));
+    for (pipeline, mut reader) in readers {
+        for reply in pipeline.lines().map_while(|_| reader.receive().ok()) {
+            assert!(!words(&reply).contains("confidential"), "{pipeline}");
+        }
+    }
     let reply = late.receive().map(|reply| words(&reply));
     assert!(!reply.as_ref().is_ok_and(|reply| reply == "OK"), "{reply:?}");
     let mut client = log_in(&cluster.nodes[2], "new");
