@@ -340,3 +340,34 @@ fn nodes_with_different_secrets_form_no_cluster() {
         all_serve(&nodes).await;
     });
 }
+
+/// Calls node 1 without the secret, as a member of a cluster that lists it.
+async fn claim_membership(net: &MemoryNet) {
+    let mut wire = net.connect("", 1).await.expect("it listens");
+    let claim = Challenge { in_cluster: true, lists_receiver: true, ..challenge(2, 1) };
+    let outcome = auth::dial(&mut wire, &claim, &ClusterSecret::default()).await;
+    assert!(matches!(outcome, Ok(Outcome::Unproven { .. })), "{outcome:?}");
+}
+
+/// A caller without the secret does not hold up for good a lone node with a configured secret, and stops no node that has served for long.
+#[test]
+fn an_unproven_claim_has_a_limited_effect_on_a_lone_node() {
+    run(async {
+        let net = MemoryNet::new();
+        let config = with_secret(1, &[1], "configured");
+        let one = Running::start(&net, config, MemoryDisk::default()).await.expect("it opens");
+        wait_for("it listens", || one.status.waiting().contains("listens")).await;
+        claim_membership(&net).await;
+        wait_for("it begins a cluster", || one.is_leader()).await;
+    });
+    run(async {
+        let net = MemoryNet::new();
+        let config = with_secret(1, &[1], "");
+        let one = Running::start(&net, config, MemoryDisk::default()).await.expect("it opens");
+        wait_for("it begins a cluster", || one.is_leader()).await;
+        sleep(Duration::from_secs(601)).await;
+        claim_membership(&net).await;
+        sleep(TIMEOUT).await;
+        assert!(one.seen.borrow().end.is_none() && stored(&one).barred.is_none());
+    });
+}
