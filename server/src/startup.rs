@@ -113,7 +113,8 @@ impl<C: Clock> Shell<C> {
         self.serving = true;
         self.rdb_saves.start_counting(&self.machine);
         self.greet_early();
-        let warnings = self.config.stated().warnings(&self.replicated_values());
+        let last_database = self.machine.databases_in_use().last();
+        let warnings = self.config.stated().warnings(&self.replicated_values(), last_database);
         warnings.iter().for_each(|text| tracing::warn!("{text}"));
         tracing::info!("Ready to accept connections tcp"); // Redis's words: scripts wait for them
         self.process.report_ready();

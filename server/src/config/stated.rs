@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use steadfast_core::acl::{Part, Users, hash_of_password, hex};
+use steadfast_core::number::parse_int;
 use steadfast_core::settings::Settings;
 
 use super::Config;
@@ -146,8 +147,8 @@ impl Stated {
         record
     }
 
-    /// A warning for each stated value that the cluster does not have.
-    pub(crate) fn warnings(&self, current: &Values) -> Vec<String> {
+    /// A warning for each stated value that the cluster does not have. `last_database` is the highest database that contains keys.
+    pub(crate) fn warnings(&self, current: &Values, last_database: Option<usize>) -> Vec<String> {
         let stated = self.differing(current).filter(|(name, _)| self.record.0.contains_key(*name));
         let warning = |(name, value): (&str, &[u8])| {
             let difference = match (Part::named(name.as_bytes()), current.get(name)) {
@@ -161,6 +162,12 @@ impl Stated {
                     subject(name)
                 ),
             };
+            let is_beyond = |db: &usize| parse_int(value).is_some_and(|count| count <= *db as i64);
+            if let Some(db) = last_database.filter(|db| name == "databases" && is_beyond(db)) {
+                return format!(
+                    "{difference}. It cannot be that low while database {db} contains keys: raise the setting, or remove those keys"
+                );
+            }
             format!(
                 "{difference}. The node uses the cluster's value. To apply its own to all nodes, start it once with --reapply-config"
             )
@@ -299,6 +306,15 @@ mod tests {
             (stated("--requirepass a"), stated("--requirepass b --maxmemory 1mb"));
         let cluster = stated("--requirepass a --maxmemory 1mb");
         assert_eq!(files.refresh(before.record, &cluster.values), cluster.record);
+    }
+
+    /// `--reapply-config` is advised only where it would apply the value.
+    #[test]
+    fn a_warning_names_the_keys_that_keep_databases_high() {
+        let (flags, cluster) = (stated("--databases 2"), stated("--databases 31"));
+        let blocked = flags.warnings(&cluster.values, Some(2)).concat();
+        assert!(blocked.contains("database 2 contains keys") && !blocked.contains("reapply"));
+        assert!(flags.warnings(&cluster.values, Some(1)).concat().contains("--reapply-config"));
     }
 
     /// A record without values differs from no record.
