@@ -248,8 +248,12 @@ fn loading_reason(connection: &mut Link) -> String {
         Ok(Answer::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
         _ => String::new(),
     };
-    let reason = error.strip_prefix("LOADING ").unwrap_or("it is loading its data");
-    reason.split("; nothing was applied").next().unwrap_or(reason).to_owned()
+    reason_of_loading(&error).unwrap_or("it is loading its data").to_owned()
+}
+
+/// What a node waits for, if the error is `LOADING`.
+pub(super) fn reason_of_loading(error: &str) -> Option<&str> {
+    error.strip_prefix("LOADING ")?.split("; nothing was applied").next()
 }
 
 /// `raft_member_ID:peer=host:port,link=up,votes=yes`.
@@ -289,12 +293,20 @@ fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Link> {
     if let Some(password) = password(args.node.password.as_ref()) {
         let words = [Some("AUTH"), args.node.user.as_deref(), Some(&password)];
         let words: Vec<&str> = words.into_iter().flatten().collect();
-        match connection.call(&words)? {
-            // A password of the environment may be for another server; this one needs none.
-            Answer::Error(text) if args.node.password.is_some() || !needs_none(&text) => {
-                return Err(io::Error::other(String::from_utf8_lossy(&text).into_owned()));
+        let answer =
+            connection.call(&words).map_err(|why| io::Error::new(NO_REPORT, plain(&why)))?;
+        if let Answer::Error(text) = answer {
+            let error = String::from_utf8_lossy(&text).into_owned();
+            let can_go_on = if reason_of_loading(&error).is_some() {
+                // A starting member checks no password, but one that knows of none answers INFO.
+                text_of(&mut connection, &["INFO", "raft"]).is_ok()
+            } else {
+                // A password of the environment may be for another server; this one needs none.
+                args.node.password.is_none() && needs_none(&text)
+            };
+            if !can_go_on {
+                return Err(io::Error::new(NO_REPORT, error));
             }
-            _ => {}
         }
     }
     Ok(connection)

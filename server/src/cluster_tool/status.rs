@@ -144,7 +144,10 @@ fn assess(nodes: &[Seen]) -> Assessment {
     let mut problems = Vec::new();
     problems.extend(two_leaders(&leaders));
     problems.extend(different_states(nodes));
-    let may_serve = |(_, said): &Seen| said.as_ref().map_or(true, |it| it.not_serving.is_none());
+    let may_serve = |(_, said): &Seen| match said {
+        Ok(report) => report.not_serving.is_none(),
+        Err(why) => look::reason_of_loading(&why.to_string()).is_none(),
+    };
     if leader.is_none() {
         problems.push(
             "no node leads: writes and reads wait or are refused, and nothing acknowledged is lost. Start the nodes that do not answer, \
@@ -187,7 +190,12 @@ fn state(
         Err(why) if why.kind() != NO_REPORT && is_linked(nodes, node.id) => {
             return NodeState { name: "unchecked", problem: None };
         }
-        Err(why) => return problem("down", &format!("it does not answer: {why}")),
+        Err(why) => {
+            return match look::reason_of_loading(&why.to_string()) {
+                Some(reason) => problem("not-serving", reason),
+                None => problem("down", &format!("it does not answer: {why}")),
+            };
+        }
     };
     let reason = report.not_serving.as_deref();
     let has_no_link = of_leader.is_some_and(|it| it.links_down.contains(&node.id));

@@ -13,6 +13,7 @@ use steadfast_server::adapters::FileDisk;
 use steadfast_server::config::Config;
 
 use crate::harness::{Client, Node, TempDir, free_port, refusal, said, steadfast, wait_for};
+use crate::logins::log_in;
 use crate::three_nodes::Cluster;
 
 /// Runs `steadfast cluster`, and returns its exit code, standard output and standard error.
@@ -222,4 +223,20 @@ fn status_reports_a_node_that_lost_its_disk() {
     wait_for_status(port, 2, |status| status["health"] == "critical" && status["leader"].is_null());
     cluster.nodes[0].kill();
     wait_for_status(port, 3, |status| status["health"] == "unknown");
+}
+
+/// A member that answers AUTH with LOADING does not serve, and the status gives its reason.
+#[test]
+fn status_with_a_password_reports_a_member_that_does_not_serve() {
+    let mut cluster = Cluster::start(&["--requirepass", "secret"]);
+    cluster.nodes.iter().for_each(|node| drop(log_in(node, "secret")));
+    cluster.nodes[2].kill();
+    fs::remove_dir_all(cluster.dirs[2].path()).expect("it is there");
+    cluster.nodes[2].restart();
+    wait_for("the status says what the node waits for", || {
+        let (code, json, _) = tool(cluster.nodes[0].port, &["status", "--json", "-a", "secret"]);
+        let status: Value = serde_json::from_str(&json).expect("the output is JSON");
+        let says_why = status["problems"].to_string().contains("steadfast cluster replace");
+        (code == 1 && status["nodes"][2]["state"] == "not-serving" && says_why).then_some(())
+    });
 }
