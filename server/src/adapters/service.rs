@@ -11,6 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::process::{Command, Stdio};
 
+use super::title::set_process_title;
 use crate::config::Config;
 
 /// Set in the environment of the background process.
@@ -39,6 +40,8 @@ pub fn daemonize(config: &mut Config, arguments: &[String], stdin: &str) -> Resu
         }
         return Ok(false);
     }
+    // This process waits for the whole start, and its arguments may hold passwords. The daemon logs it if they cannot be hidden.
+    let _ = set_process_title("(waiting for the daemon)");
     match spawn_daemon(arguments, stdin).map_err(failed)? {
         answer if answer == READY => Ok(true),
         answer if answer.is_empty() => {
