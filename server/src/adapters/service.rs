@@ -9,6 +9,7 @@ use std::net::Shutdown;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use super::title::set_process_title;
@@ -53,7 +54,9 @@ pub fn daemonize(config: &mut Config, arguments: &[String], stdin: &str) -> Resu
 
 fn spawn_daemon(arguments: &[String], stdin: &str) -> io::Result<String> {
     let (mut own_end, daemons_end) = UnixStream::pair()?;
+    // Under the name `redis-server`, the word `server` would be taken for a config file.
     Command::new(env::current_exe()?)
+        .arg0("steadfast")
         .arg("server")
         .args(arguments)
         .env(IS_DAEMON, "1")

@@ -297,6 +297,23 @@ fn daemonize_starts_a_background_server() {
     wait_for("the server removes its pid file", || (!data.join("pid").exists()).then_some(()));
 }
 
+/// The daemon also starts if the program's file has the name `redis-server`.
+#[test]
+fn daemonize_works_under_the_name_redis_server() {
+    let (dir, port) = (TempDir::new(), free_port());
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("daemon-{port}"));
+    let program = folder.join("redis-server");
+    fs::create_dir_all(&folder).expect("the directory is ours");
+    fs::hard_link(env!("CARGO_BIN_EXE_steadfast"), &program)
+        .expect("both are in the target directory");
+    let _daemon = Daemon(port);
+    let flags = ["--daemonize", "yes", "--port", &port.to_string(), "--pidfile", "pid", "--dir"];
+    let output = std::process::Command::new(&program).args(flags).arg(dir.path()).output();
+    fs::remove_dir_all(&folder).expect("it is there");
+    let output = output.expect("the binary runs");
+    assert!(output.status.success(), "{output:?}");
+}
+
 /// Under systemd the server stays in the foreground and reports readiness, which `Type=notify` waits for.
 #[test]
 fn systemd_is_notified() {
