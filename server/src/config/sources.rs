@@ -18,8 +18,9 @@ const CUMULATIVE: [&str; 2] = ["save", "client-output-buffer-limit"];
 /// Settings that name a file which the node creates.
 const OUTPUT_FILES: [&str; 3] = ["logfile", "pidfile", "unixsocket"];
 /// Settings that name a file or directory which the node reads.
-const INPUT_FILES: [&str; 7] = [
+const INPUT_FILES: [&str; 8] = [
     "aclfile",
+    "cluster-secret-file",
     "tls-ca-cert-dir",
     "tls-ca-cert-file",
     "tls-cert-file",
