@@ -167,10 +167,15 @@ fn a_change_waits_for_a_majority() {
 /// A joining node adopts the cluster's values and warns. Its later changes count like those of any member.
 #[test]
 fn a_joining_node_adopts_the_values_of_the_cluster() {
-    let (cluster, folder) = (Cluster::start(&["--requirepass", "shared"]), TempDir::new());
+    let folder = TempDir::new();
+    let secret = folder.path().join("secret").display().to_string();
+    fs::write(&secret, "the secret of this cluster").expect("the directory is ours");
+    let cluster = Cluster::start(&["--requirepass", "shared", "--cluster-secret-file", &secret]);
     assert_logins(&cluster.nodes, &["shared"], &[]);
     let (log, member) = (folder.path().join("log"), format!("4=127.0.0.1:{}", free_port()));
     let own = [
+        "--cluster-secret-file",
+        &secret,
         "--requirepass",
         "hunter2",
         "--maxmemory",
