@@ -41,8 +41,7 @@ impl<C: Clock> Shell<C> {
         }
         self.observer.serving();
         match self.startup.awaited_record.take() {
-            // An imported file may bring settings and users, which the flags must override afterwards.
-            None if self.importer.is_some() => self.serving = true,
+            None if self.importer.is_some() => self.prepare_import(),
             None => self.apply_stated(),
             Some(record) if record == self.machine.start_record(self.origin.node) => {
                 self.begin_serving()
@@ -63,6 +62,23 @@ impl<C: Clock> Shell<C> {
         if self.knows_users() && (self.config.file.is_some() || !self.config.aclfile.is_empty()) {
             self.startup.is_refresh_due = true;
             self.advance_startup();
+        }
+    }
+
+    /// Applies the stated settings, because the import may need them (`databases`), and then serves the importer. An imported file may
+    /// bring settings and users, which the flags must override afterwards, so the start record stays as it is until then.
+    fn prepare_import(&mut self) {
+        let previous = self.start_record_of(self.origin.node);
+        let (stated, kind) = (self.config.stated(), self.start_kind(previous.is_some()));
+        let mut changes =
+            stated.changes(&kind, &previous.unwrap_or_default(), &self.replicated_values());
+        changes.retain(|name, _| Part::named(name.as_bytes()).is_none());
+        // One request is enough: `databases` still differs after it if a higher database holds keys.
+        if changes.is_empty() || self.startup.sequence > 0 {
+            self.serving = true;
+        } else {
+            let record = self.machine.start_record(self.origin.node).to_vec();
+            self.propose_start_config(record, changes);
         }
     }
 

@@ -122,6 +122,20 @@ fn what_redis_loads_is_loaded() {
     assert_eq!(node.info("rdb_last_load_keys_expired").as_deref(), Some("1"));
 }
 
+/// A start that lacks a database says to raise `databases`. That works although the refused start has stored the old number.
+#[test]
+fn an_import_uses_the_databases_of_its_own_start() {
+    let flags = ["--databases", "1024"];
+    let dir = crafted(&[b"REDIS0011", b"\xfe\x41\x2c", b"\0\x03key\x01v"], b"");
+    let refused = refusal_in(&dir);
+    assert!(refused.contains("raise the setting `databases`"), "{refused}");
+    let node = Node::start(dir.path(), &flags);
+    expect(&mut node.client(), &[("SELECT 300", "OK"), ("APPEND key 2", "2"), ("SAVE", "OK")]);
+    let copy = directory_with(&dir.path().join("dump.rdb"));
+    let restored = Node::start(copy.path(), &flags);
+    expect(&mut restored.client(), &[("SELECT 300", "OK"), ("GET key", "v2")]);
+}
+
 fn write_all(client: &mut Client, writes: &[&str]) {
     for write in writes {
         let reply = said(client, write);
