@@ -163,7 +163,8 @@ pub(super) fn loaded_into_memory(config: &Config, known: &KnownFiles) -> Option<
 /// Warns if Redis, whose default `dir` is the working directory, would load an RDB file that this node does not look at.
 pub fn warn_of_dump_in_working_directory(config: &Config) {
     let name = config.persistence.rdb_name();
-    if config.dir == Config::default().dir && Path::new(name).is_file() {
+    let default_dir = std::path::absolute(Config::default().dir);
+    if default_dir.is_ok_and(|dir| dir == Path::new(&config.dir)) && Path::new(name).is_file() {
         tracing::warn!(
             "./{name} is not loaded, because the data directory is {}. To load it, start with --dir .",
             config.dir

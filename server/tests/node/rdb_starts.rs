@@ -168,6 +168,17 @@ fn a_member_refuses_a_foreign_dump() {
     assert!(refused.contains("steadfast restore"), "{refused}");
 }
 
+/// Redis would load a file in the working directory, so a node with the default `dir` says that it does not.
+#[test]
+fn a_dump_in_the_working_directory_is_reported() {
+    let dir = TempDir::new();
+    put(&dir.path().join("dump.rdb"), &bare_rdb("value"), yesterday());
+    fs::write(dir.path().join("data"), "").expect("the directory is writable"); // ends the start after the warning
+    let output = steadfast(&["server", "--logfile", "log"]).current_dir(dir.path()).output();
+    assert!(output.as_ref().is_ok_and(|output| !output.status.success()), "{output:?}");
+    assert!(contains(&dir.path().join("log"), "./dump.rdb is not loaded"));
+}
+
 /// Takes a new lock and returns its fencing token.
 pub(crate) fn next_token(client: &mut Client) -> u64 {
     said(client, "DEL lock");
