@@ -2,7 +2,7 @@
 
 use steadfast_core::machine::ReadOutcome;
 use steadfast_core::reply::Reply;
-use steadfast_core::snapshot::Restoring;
+use steadfast_core::snapshot::{DumpedPart, Restoring};
 use steadfast_core::stamp::UnixMillis;
 
 use crate::world::{START, World, words};
@@ -79,6 +79,49 @@ fn replies_payloads_and_exports_do_not_show_the_offset() {
     );
     for offset in OFFSETS {
         assert_eq!(observe(offset), expected, "{offset}");
+    }
+}
+
+/// Values that span several sections of a snapshot are exported in parts, by other code than small ones.
+#[test]
+fn large_values_are_exported_in_wall_time() {
+    let observe = |wall_offset| {
+        let (mut world, pad) = (with_offset(wall_offset), "x".repeat(2000));
+        for n in 1..=400 {
+            let at = START + 600_000 + n;
+            run(&mut world, &format!("APPEND a {pad}; XADD s {n}-1 f {pad}; HSET h {n} {pad}"));
+            assert_eq!(world.say(&format!("HPEXPIREAT h {at} FIELDS 1 {n}")), "[:1]");
+        }
+        run(&mut world, "XGROUP CREATE s g 0; XREADGROUP GROUP g one COUNT 2 STREAMS s >");
+        run(&mut world, "PEXPIREAT a $MS; PEXPIREAT h $MS; PEXPIREAT s $MS");
+        let mut export = Restoring::dumping();
+        export.feed(&world.snapshot()).expect("it was just written");
+        let (mut deadlines, mut blocks, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
+        for dumped in export.dumped() {
+            match dumped.part {
+                DumpedPart::Whole => panic!("a value is too small for this test"),
+                DumpedPart::First => {
+                    deadlines.push(dumped.expires_at);
+                    bytes.extend(dumped.payload);
+                }
+                DumpedPart::Next => bytes.extend(dumped.payload),
+                DumpedPart::Block => blocks.push(dumped.payload),
+                DumpedPart::Deferred(mut value) => {
+                    deadlines.push(dumped.expires_at);
+                    assert!(value.put_head(&mut bytes));
+                    for block in std::mem::take(&mut blocks) {
+                        assert!(value.put_block(&block, &mut bytes));
+                    }
+                    value.put_tail(&mut bytes);
+                }
+            }
+        }
+        assert_eq!(deadlines, [Some(START + 600_000); 3], "{wall_offset}");
+        bytes
+    };
+    let expected = observe(0);
+    for offset in OFFSETS {
+        assert!(observe(offset) == expected, "{offset}");
     }
 }
 
