@@ -162,16 +162,6 @@ pub fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
     Reader::new(packed, &Budget::default()).string().map(Cow::into_owned)
 }
 
-/// The entries of a listpack, with integers as decimal text. `None` if the bytes are not a listpack.
-pub fn listpack_entries(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let mut entries = listpack::Entries::new(bytes)?;
-    let mut found = Vec::new();
-    while let Some(entry) = entries.next()? {
-        found.push(entry.into_owned());
-    }
-    Some(found)
-}
-
 /// Appends a length in the encoding of RDB files.
 pub fn put_length(out: &mut Vec<u8>, length: u64) {
     write::put_length(out, length);

@@ -1,14 +1,11 @@
 //! Reads the value types that Redis 8, Valkey 9 and the release candidates of Redis 7.4 have added, and converts them into encodings that
 //! RESTORE accepts. RESTORE itself stays that of Redis 7.4.
 
-use std::collections::BTreeMap;
 use std::io::Read;
 use std::ops::Range;
 
 use steadfast_core::commands::FIELD_DEADLINE_MAX;
-use steadfast_core::rdb::{
-    FOOTER_BYTES, VERSION_READ_MAX, crc64, finish, listpack_entries, put_length,
-};
+use steadfast_core::rdb::{FOOTER_BYTES, VERSION_READ_MAX, crc64, finish, put_length};
 
 use super::input::{Input, ReadError};
 use super::rdb::opcode;
@@ -16,13 +13,9 @@ use super::value::{Kind, Walk};
 use super::version::Version;
 
 /// The types that values are converted into.
-const HASH: u8 = 4;
 const STREAM: u8 = 21;
 const HASH_WITH_DEADLINES: u8 = 24;
 const SMALL_HASH_WITH_DEADLINES: u8 = 25;
-
-/// The field names that hashes of Redis 8.10 share, by the ID of their template.
-pub(super) type Templates = BTreeMap<u64, Vec<Vec<u8>>>;
 
 /// A value that has been read.
 pub(super) struct ReadValue {
@@ -37,7 +30,6 @@ pub(super) struct ReadValue {
 pub(super) fn read_value<R: Read>(
     input: &mut Input<R>,
     (kind, version): (u8, Version),
-    templates: &Templates,
 ) -> Result<Option<ReadValue>, ReadError> {
     let mut walk = Walk { input, kept: Some(Vec::new()) };
     let (mut found, mut has_lost_producers) = (Some(Kind::Known), false);
@@ -62,7 +54,6 @@ pub(super) fn read_value<R: Read>(
             has_lost_producers = walk.skipping().producers()?;
         }
         28 => found = walk.skipping().sparse_array().map(|()| Some(Kind::Array))?,
-        29..=32 => walk.template_hash(kind, templates)?,
         _ => {
             walk.keep(&[kind]);
             found = walk.value(kind)?;
@@ -89,7 +80,7 @@ pub fn convert_payload(payload: &[u8]) -> Option<Vec<u8>> {
             Some(converted)
         }
         Some((&kind, rest)) => {
-            let value = read_value(&mut Input::new(rest, 0), (kind, version), &Templates::new());
+            let value = read_value(&mut Input::new(rest, 0), (kind, version));
             value.ok()?.filter(|value| value.kind == Kind::Known).map(|value| value.payload)
         }
     }
@@ -178,46 +169,5 @@ impl<R: Read> Walk<'_, R> {
                 tag => Err(ReadError::Unsupported(format!("array elements of type {tag}"))),
             }
         })
-    }
-
-    /// Reads a count and that many strings.
-    pub(super) fn texts(&mut self) -> Result<Vec<Vec<u8>>, ReadError> {
-        (0..self.skipping().count()?).map(|_| self.text()).collect()
-    }
-
-    fn listpack(&mut self) -> Result<Vec<Vec<u8>>, ReadError> {
-        listpack_entries(&self.text()?).ok_or_else(|| self.input.damaged("an invalid listpack"))
-    }
-
-    /// Reads a hash that stores only its values. Files refer to the field names by a template ID (30, 32), and DUMP payloads include them
-    /// (29, 31). The values are a listpack that begins with the ID (29, 30), or strings.
-    fn template_hash(&mut self, kind: u8, templates: &Templates) -> Result<(), ReadError> {
-        let included = match kind {
-            29 | 31 if self.skipping().count()? == 0 => Some(self.listpack()?),
-            29 | 31 => Some(self.texts()?),
-            _ => None,
-        };
-        let mut packed = if kind <= 30 { Some(self.listpack()?.into_iter()) } else { None };
-        let id = match &mut packed {
-            Some(entries) => entries.next().and_then(|id| str::from_utf8(&id).ok()?.parse().ok()),
-            None if included.is_none() => Some(self.skipping().count()?),
-            None => None,
-        };
-        let fields = included.as_ref().or_else(|| templates.get(&id?));
-        let fields = fields.ok_or_else(|| self.input.damaged("a hash with an unknown template"))?;
-        let values: Vec<Vec<u8>> = match packed {
-            Some(entries) => entries.collect(),
-            None => fields.iter().map(|_| self.text()).collect::<Result<_, _>>()?,
-        };
-        if values.len() != fields.len() {
-            return Err(self.input.damaged("a hash that does not match its template"));
-        }
-        self.keep(&[HASH]);
-        self.keep_length(fields.len() as u64);
-        for text in fields.iter().zip(&values).flat_map(|(field, value)| [field, value]) {
-            self.keep_length(text.len() as u64);
-            self.keep(text);
-        }
-        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! RDB files key by key, as Redis up to 8.10 and Valkey up to 9.1 write them. Holds one value at a time. What is behind the file is left:
+//! RDB files key by key, as Redis up to 8.8 and Valkey up to 9.1 write them. Holds one value at a time. What is behind the file is left:
 //! an append-only file may go on there, or a connection.
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::io::Read;
 
 use steadfast_core::rdb::FOOTER_BYTES;
 
-use super::convert::{Templates, read_value};
+use super::convert::read_value;
 use super::input::{Input, ReadError};
 use super::value::{Kind, Walk, module_name};
 use super::version::Version;
@@ -23,8 +23,6 @@ const KEY_BYTES_SHOWN: usize = 60;
 pub(super) mod opcode {
     /// Opcodes count down from 255. No value type is this high.
     pub(in crate::redis_files) const FIRST: u8 = 200;
-    /// Of Redis only.
-    pub(in crate::redis_files) const HASH_TEMPLATE: u8 = 242;
     /// Of Redis only.
     pub(in crate::redis_files) const KEY_METADATA: u8 = 243;
     pub(in crate::redis_files) const SLOT_INFO: u8 = 244;
@@ -111,7 +109,6 @@ pub struct RdbReader<'a, R> {
     input: &'a mut Input<R>,
     version: Version,
     db: u64,
-    templates: Templates,
     /// Metadata of the last key that was skipped and has not been reported.
     skipped: Option<&'static str>,
 }
@@ -125,7 +122,7 @@ impl<'a, R: Read> RdbReader<'a, R> {
         input.begin_sum();
         let version = Version::of_file(&input.array()?);
         let version = version.ok_or_else(|| input.damaged("this is no RDB file"))?;
-        Ok(Self { input, version, db: 0, templates: Templates::new(), skipped: None })
+        Ok(Self { input, version, db: 0, skipped: None })
     }
 
     /// The place of the next byte.
@@ -179,11 +176,6 @@ impl<'a, R: Read> RdbReader<'a, R> {
                     self.skipping().module_parts()?;
                     return Ok(Some(Item::Skipped(format!("data of the module {name}"))));
                 }
-                opcode::HASH_TEMPLATE if is_redis_8 => {
-                    let id = self.skipping().count()?;
-                    let fields = self.skipping().texts()?;
-                    self.templates.insert(id, fields);
-                }
                 opcode::KEY_METADATA if is_redis_8 => {
                     self.skipping().each(|walk| walk.skip(4).and_then(|()| walk.module_parts()))?;
                     self.skipped = Some("metadata that modules have attached to keys");
@@ -206,7 +198,7 @@ impl<'a, R: Read> RdbReader<'a, R> {
         usage: Option<Usage>,
     ) -> Result<Item, ReadError> {
         let (db, key) = (self.db, self.text()?);
-        let value = read_value(&mut *self.input, (kind, self.version), &self.templates)?;
+        let value = read_value(&mut *self.input, (kind, self.version))?;
         let value = value.ok_or_else(|| self.unknown(kind, Some(&key)))?;
         if value.has_lost_producers {
             self.skipped = Some("the IDs that streams remember for XADD IDMP");
@@ -227,6 +219,7 @@ impl<'a, R: Read> RdbReader<'a, R> {
             _ if !self.version.is_newer_than_restore() => {
                 return self.input.damaged(format!("there is no type {kind} of values"));
             }
+            (29..=32 | 242, false) => "hash templates",
             _ if key.is_some() => "a value",
             _ => "a record",
         };

@@ -83,9 +83,11 @@ fn a_file_of_valkey_9_is_loaded() {
 /// A type of a later release is named with its key, and the file is not called damaged.
 #[test]
 fn an_unknown_type_is_named() {
-    for (head, kind, expected) in
-        [(b"REDIS0019", 99, "type 99 of Redis's RDB version 19"), (b"VALKEY081", 23, "a path hash")]
-    {
+    for (head, kind, expected) in [
+        (b"REDIS0019", 99, "type 99 of Redis's RDB version 19"),
+        (b"VALKEY081", 23, "a path hash"),
+        (b"REDIS0015", 30, "hash templates"),
+    ] {
         let refused = refusal_in(&crafted(&[head, &[kind], b"\x05mykey"], b""));
         assert!(
             refused.contains(expected) && refused.contains("mykey") && !refused.contains("damaged"),
@@ -97,11 +99,9 @@ fn an_unknown_type_is_named() {
 /// Empty and expired keys, metadata of modules, rare encodings of hashes, and bytes after the end do not stop a start.
 #[test]
 fn what_redis_loads_is_loaded() {
-    let parts: [&[u8]; 9] = [
+    let parts: [&[u8]; 7] = [
         b"REDIS0015",
         b"\xf7\x81\0\0\0\0\0\0\x04\x03\x02\x01\x05\x01x\0", // data of a module
-        b"\xf2\x07\x02\x01a\x01b",                          // the template 7, with two fields
-        b"\x20\x08template\x07\x011\xc0\x02",
         b"\xfc\0\xd8\xc3\x2c\xbb\x03\0\0\xf3\x01meta\x02\x05\0\0\x04text\x01v", // a deadline, then metadata of the key
         b"\xfc\x01\0\0\0\0\0\0\0\0\x07expired\x01v",
         b"\xfc\x01\0\0\0\0\0\0\0\x02\x05empty\0", // its deadline is not the next key's
@@ -113,8 +113,7 @@ fn what_redis_loads_is_loaded() {
     expect(
         &mut node.client(),
         &[
-            ("DBSIZE", "3"),
-            ("HGETALL template", "[a 1 b 2]"),
+            ("DBSIZE", "2"),
             ("PEXPIRETIME text", "4102444800000"),
             ("HPEXPIRETIME candidate FIELDS 1 f", "[4102444800000]"),
         ],
