@@ -179,9 +179,8 @@ fn set_rdb_name(config: &mut Config, text: &str) -> Result<(), String> {
         return Err("dbfilename can't be a path, just a filename".to_owned());
     }
     if is_reserved_name(text) {
-        return Err(
-            "the node uses such names for its own files: choose one that ends in .rdb".to_owned()
-        );
+        return Err("the node uses such names for its own files: choose another, such as dump.rdb"
+            .to_owned());
     }
     text.clone_into(&mut config.persistence.rdb_name);
     Ok(())

@@ -17,10 +17,8 @@ use super::version::Version;
 const LIST: &str = "redis-files";
 /// Bytes that are read at each end of an append-only file. Such a file only grows.
 const END_BYTES: usize = 4096;
-/// The names of a node's own files begin with one of these.
-const RESERVED_PREFIXES: [&str; 14] = [
-    "adopted-",
-    "damaged-",
+/// The names of a node's own files begin with one of these. Those names never contain `.rdb`.
+const RESERVED_PREFIXES: [&str; 11] = [
     "end-of-log",
     "import-under-way",
     "lock",
@@ -28,18 +26,21 @@ const RESERVED_PREFIXES: [&str; 14] = [
     "meta",
     "origin",
     LIST,
-    "replaced-",
     "replay-position",
     "reserve",
     "snapshot-",
     "spare",
 ];
+/// The storage takes every file whose name begins with one of these for its own, whatever follows.
+const ALWAYS_RESERVED_PREFIXES: [&str; 3] = ["adopted-", "damaged-", "replaced-"];
 
 /// Whether a node could take a file of this name for one of its own, and overwrite or delete it.
 pub fn is_reserved_name(name: &str) -> bool {
     let extension = Path::new(name).extension().unwrap_or_default();
-    let has_prefix = RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-    extension == "part" || name.starts_with("replaced-") || has_prefix && !name.contains(".rdb")
+    let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(*prefix));
+    extension == "part"
+        || has_prefix(&ALWAYS_RESERVED_PREFIXES)
+        || has_prefix(&RESERVED_PREFIXES) && !name.contains(".rdb")
 }
 
 /// Identifies the content of a file, whatever its date.

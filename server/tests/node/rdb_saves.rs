@@ -214,7 +214,14 @@ fn dbfilename_changes_only_when_allowed() {
     node.kill();
     node.restart_once_with(&["--enable-protected-configs", "local"]);
     let mut client = node.client();
-    for name in ["../other.rdb", "meta", "log-0000000000000002", "other.part"] {
+    for name in [
+        "../other.rdb",
+        "meta",
+        "log-0000000000000002",
+        "other.part",
+        "adopted-1.rdb",
+        "damaged-1.rdb",
+    ] {
         client.refused(&["CONFIG", "SET", "dbfilename", name]);
     }
     fs::write(dir.path().join("users.acl"), "user default on").expect("the directory is writable");
