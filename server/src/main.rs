@@ -112,7 +112,8 @@ fn serve(words: &[String]) -> ExitCode {
         if daemonize(&mut config, words, stdin.reveal())? {
             return Ok(());
         }
-        if Path::new(&config.logs.file).parent() == Some(config.dir.as_ref()) {
+        let logs_in_dir = Path::new(&config.logs.file).parent() == Some(config.dir.as_ref());
+        if logs_in_dir && !config.persistence.is_off() {
             let _ = std::fs::create_dir_all(&config.dir); // opening the log file reports a failure
         }
         logs::start(&config.logs)?;

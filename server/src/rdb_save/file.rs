@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use crate::adapters::private_file;
+use crate::adapters::{create_private_directory, private_file};
 use crate::redis_files::{Converter, FileKind, FileStatus, Fingerprint, KnownFiles, Reads};
 
 /// The file is synced after this many bytes. That bounds its dirty pages, and how long it can delay a sync of the log.
@@ -92,7 +92,7 @@ impl RdbDirectory {
         let mut directory = self.lock();
         let dir = directory.known.dir().to_owned();
         directory.is_foreign(request)?; // fails before any work is done
-        fs::create_dir_all(&dir)?;
+        create_private_directory(&dir)?; // a node without persistence has created none
         // A start removes files that end in `.part`.
         let temporary = dir.join(format!("temp-{}.rdb.part", std::process::id()));
         let saved = write(&temporary, request, snapshot).and_then(|(fingerprint, identity)| {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::harness::{Node, TempDir, said, steadfast};
@@ -38,6 +39,20 @@ fn it_needs_no_directory_and_restarts_empty() {
     }
     assert!(contains(&log, "persistence is off") && !contains(&log, "cannot"));
     assert!(node.client().refused(&["SAVE"]).starts_with("ERR cannot write"));
+}
+
+/// Only SAVE creates a missing directory, and makes it private.
+#[test]
+fn only_a_save_creates_the_directory() {
+    let parent = TempDir::new();
+    let dir = parent.path().join("data");
+    let node = Node::start(&dir, &OFF);
+    let mut client = node.client();
+    expect(&mut client, &[("SET key 1", "OK")]);
+    assert!(!dir.exists());
+    expect(&mut client, &[("SAVE", "OK")]);
+    let mode = fs::metadata(&dir).expect("SAVE has created it").permissions().mode();
+    assert_eq!(mode & 0o077, 0);
 }
 
 /// The files of a durable node, including its `dump.rdb`, are neither loaded nor changed. Either flag alone leaves a node durable.
