@@ -39,7 +39,9 @@ use crate::hyperloglog::Estimates;
 use crate::mark::{self, Mark};
 use crate::pubsub::{self, PubSub};
 use crate::reclaim::{self, Reclaim};
-use crate::record::{INLINE_STRING_MAX, Inline, ItemRef, Record, RecordRef, Value, ValueRef};
+use crate::record::{
+    INLINE_STRING_MAX, Inline, ItemRef, NEVER, Record, RecordRef, Value, ValueRef,
+};
 use crate::scripts::{LocalScripts, Scripts};
 use crate::settings::Settings;
 use crate::slot::{Removal, SlotMut};
@@ -475,6 +477,12 @@ impl Keyspace {
         self.work.build(1);
         let found = self.begin_to_put(db, key);
         let (changed, granted) = (self.revision, self.revision);
+        let lock_ttl = match found {
+            Ok(place) if expires_at != NEVER && lock_ttl.is_none() => {
+                self.renewed_lock(place, bytes)
+            }
+            _ => lock_ttl,
+        };
         match found {
             Ok(place) if bytes.len() <= INLINE_STRING_MAX => {
                 let value = ValueRef::Inline(Inline::String(bytes));
@@ -494,6 +502,13 @@ impl Keyspace {
                 );
             }
         }
+    }
+
+    /// The TTL class of the key at `place`, if it is lock-like and has the value `token`. Clients extend a lock by setting its token again.
+    #[inline]
+    fn renewed_lock(&self, place: Place, token: &[u8]) -> Option<TtlClass> {
+        let record = self.item(place).record;
+        record.lock_ttl.filter(|_| record.value.flat() == token)
     }
 
     /// Raises the revision and tells who wants to know; answers where the key is, or else its slot.

@@ -88,7 +88,7 @@ fn locks_and_queues_stay() {
             })
             .map(|line| words(&line))
             .collect();
-        commands.push(words("SET lock:0 token XX PX 600000")); // taken by another one that knows nothing of locks
+        commands.push(words("SET lock:0 other XX PX 600000")); // taken by another one that knows nothing of locks
         world.run(0, &commands);
     };
     let gone = |settings: &str| {

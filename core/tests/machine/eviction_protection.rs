@@ -103,6 +103,25 @@ fn busy_keys_outlast_a_flood() {
     }
 }
 
+/// A lock stays protected when its holder sets the same token again with a TTL. Another value, or no TTL, makes it an ordinary key.
+#[test]
+fn a_lock_that_is_extended_with_set_stays() {
+    for (options, left) in [
+        ("token PX 90000", 1),
+        ("token XX PX 90000", 1),
+        ("token IFEQ token PX 90000", 1),
+        ("token KEEPTTL", 1),
+        ("other PX 90000", 0),
+        ("token", 0),
+    ] {
+        let mut world = cache("allkeys-lru");
+        flood(&mut world, 1, &format!("SET lock:0 token NX EX 60;SET lock:0 {options}"));
+        let mut world = world.restored(100);
+        flood(&mut world, 1, &format!("RPUSH queue {}", "x".repeat(LIMIT as usize)));
+        assert_eq!(existing(&world, "lock", 1), left, "{options}");
+    }
+}
+
 /// Apply checks protection again, so a leader's outdated choice cannot take a lock.
 #[test]
 fn a_victim_that_has_become_protected_stays() {
