@@ -331,13 +331,15 @@ fn has_block(argv: &[&[u8]]) -> bool {
 
 /// Where GEORADIUS stores, if it does. In front of its options stand five words at the least.
 pub(super) fn radius_target(argv: &[&[u8]]) -> Option<usize> {
-    let is_store = |at: &usize| {
-        argv.get(*at).is_some_and(|word| {
-            word.eq_ignore_ascii_case(b"STORE") || word.eq_ignore_ascii_case(b"STOREDIST")
-        })
-    };
-    let last = (5..argv.len().saturating_sub(1)).rev().find(is_store);
-    last.map(|at| at + 1)
+    let (mut at, mut target) = (5, None);
+    while let Some([word, _, ..]) = argv.get(at..) {
+        if word.eq_ignore_ascii_case(b"STORE") || word.eq_ignore_ascii_case(b"STOREDIST") {
+            at += 1; // the key may itself be named STORE
+            target = Some(at);
+        }
+        at += 1;
+    }
+    target
 }
 
 /// Where SORT stores, if it does. Words behind other options are not taken for a STORE.

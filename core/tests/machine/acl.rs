@@ -77,6 +77,8 @@ fn users_do_what_they_may() {
         ("+@all %RW~a %W~b", "LMOVE a b LEFT LEFT", may),
         ("+@all ~a", "SORT a", may),
         ("+@all ~a", "SORT a STORE b", NO_KEY),
+        ("+@all ~a ~ASC", "GEORADIUS a 0 0 1 km STORE store ASC", NO_KEY),
+        ("+@all ~a ~store", "GEORADIUS a 0 0 1 km STORE store ASC", may),
         ("+@all ~a", "SORT a BY nosort", may),
         ("+@all ~a", "SORT a BY x_*", "-ERR BY option of SORT denied"),
         ("+@all ~a", "SORT a LIMIT 0 1 GET b", "-ERR GET option of SORT denied"),
