@@ -18,15 +18,15 @@ fn an_unreachable_node_counts_until_its_lag_is_too_large() {
     let mut restored = world.restored(100);
     for world in [&mut world, &mut restored] {
         world.stamped(START + 5900, &[encode_tick()]);
-        assert_eq!(world.say("INCR key"), "1");
+        assert_eq!(world.say("INCR key"), ":1");
         world.stamped(START + 6100, &[encode_tick()]);
         assert_eq!(world.say("INCR key"), REFUSED);
-        assert_eq!(world.script("return redis.pcall('INCR', 'key')"), REFUSED);
+        assert_eq!(world.script("INCR key"), REFUSED);
         let aborted = world.exec(&[], &[(0, words("PING")), (0, words("INCR key"))]);
         assert!(aborted.starts_with("-EXECABORT") && aborted.contains("NOREPLICAS"), "{aborted}");
-        assert_eq!(world.say("PUBLISH news hello"), "0");
+        assert_eq!(world.say("PUBLISH news hello"), ":0");
         world.entry(&[encode_away(3, 1, false)]);
-        assert_eq!(world.say("INCR key"), "2");
+        assert_eq!(world.say("INCR key"), ":2");
     }
     assert_eq!(world.machine.digest(), restored.machine.digest());
 }
