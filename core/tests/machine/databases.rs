@@ -3,6 +3,7 @@
 use steadfast_core::machine::StateMachine;
 use steadfast_core::stamp::UnixMillis;
 
+use crate::eviction::make_room;
 use crate::world::{World, words};
 
 const OUT_OF_RANGE: &str = "DB index is out of range";
@@ -74,6 +75,31 @@ fn keys_of_high_databases_are_removed() {
     assert_eq!(victims.first().map(|victim| victim.db), Some(65_535));
     world.say("FLUSHALL");
     assert_eq!(in_use(&world), [0; 0]);
+}
+
+/// Eviction and lock protection follow keys through SWAPDB and FLUSHDB of high databases, also when wall time differs from log time. A
+/// restored replica evicts the same keys.
+#[test]
+fn eviction_follows_swapped_and_flushed_databases() {
+    for policy in ["allkeys-lru", "allkeys-lfu", "volatile-ttl"] {
+        let mut world = world_with(1024);
+        world.wall_offset = 7_200_000;
+        world.say(&format!("CONFIG SET maxmemory 60000 maxmemory-policy {policy}"));
+        say_in(&mut world, 16, "SET lock token NX EX 60");
+        for key in 0..100 {
+            say_in(&mut world, 256, &format!("SET page:{key} {key:0>1000} NX EX 600"));
+            say_in(&mut world, 700, &format!("SET other:{key} token NX EX 60")); // too many to be protected, until they are flushed
+        }
+        world.say("SWAPDB 16 1000");
+        world.say("SWAPDB 256 300");
+        say_in(&mut world, 700, "FLUSHDB");
+        world.say(&format!("RPUSH queue {}", "x".repeat(60_000)));
+        let mut restored = world.restored(100);
+        for world in [&mut world, &mut restored] {
+            assert_eq!(make_room(world).len(), 100, "{policy}");
+            assert_eq!(in_use(world), [0, 1000], "{policy}");
+        }
+    }
 }
 
 /// A rollback puts deleted keys back into their database, and a database that it leaves empty is not part of the state.
