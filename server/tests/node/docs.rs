@@ -21,9 +21,9 @@ after the read came, or the leader under its lease.
 A **write** goes through the log and is applied on every node. **Node** commands are about the connection or the node that was
 asked, never enter the log and can't be called from scripts, but for SELECT.
 
-TTLs count in log time; dates and `TIME` are the cluster's wall time, which follows the clocks of a majority. Reads and writes can also answer
-`CLUSTERDOWN`, `TRYAGAIN`, `LOADING` or `UNKNOWN`: see [consistency.md](consistency.md). [differences-from-redis.md](differences-from-redis.md)
-lists how commands differ from Redis 7.4, and which are missing.
+TTLs count in log time; dates and `TIME` are the cluster's wall time, which follows the clocks of a majority.
+Reads and writes can also answer `CLUSTERDOWN`, `TRYAGAIN`, `LOADING` or `UNKNOWN`: see [consistency.md](consistency.md).
+[differences-from-redis.md](differences-from-redis.md) lists how commands differ from Redis 7.4, and which are missing.
 ";
 
 /// Notes on commands and options that are not from Redis 7.4.
