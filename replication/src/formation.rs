@@ -238,10 +238,9 @@ impl Forming {
         if !self.founds_alone() {
             self.heard.retain(|_, (_, old)| !std::mem::replace(old, true));
         }
-        // The members of its old cluster would prove a configured secret, so with one a claim counts only while it is repeated.
-        let cannot_verify = self.founds_alone() && !self.has_secret;
+        let founds_alone = self.founds_alone();
         self.claims.retain(|_, (claim, old)| {
-            cannot_verify && *claim == LISTS_THIS_NODE || !std::mem::replace(old, true)
+            founds_alone && *claim == LISTS_THIS_NODE || !std::mem::replace(old, true)
         });
         if self.heard.is_empty() && self.claims.is_empty() {
             self.quiet_ages = self.quiet_ages.saturating_add(1);

@@ -1,7 +1,6 @@
 //! Who is a member, and the links to them: what the log and the peers say of it, and how a new node is found before it is added.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_core::mark::{self, Mark};
@@ -19,9 +18,6 @@ use crate::storage::{Barred, Damage, LogRequest, Rejoin};
 
 /// Beats for which a new node is called before it is given up.
 const COURTED_BEATS: u32 = 200;
-
-/// How long a node that has begun a cluster alone can be stopped by a caller that claims, without proof, to be from its old cluster.
-const UNPROVEN_CLAIM_WINDOW: Duration = Duration::from_secs(600);
 
 /// A node that is to be added, and whose disk is not known yet.
 pub(super) struct Courted {
@@ -62,8 +58,6 @@ pub(super) struct Standing {
     told_voters: Vec<u64>,
     /// This node began a cluster by itself since it started: another that lists it may be older.
     has_founded: bool,
-    /// When the node had a cluster in this run, on the monotonic clock.
-    formed_at: Duration,
     /// An operator has said that this directory is the one to keep, whatever others know.
     is_adopted: bool,
     /// The cluster secret from the node's settings; empty if they name none.
@@ -71,16 +65,10 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    pub(super) fn at_start(config: &ReplicationConfig, is_new: bool, formed_at: Duration) -> Self {
+    pub(super) fn at_start(config: &ReplicationConfig, is_new: bool) -> Self {
         let has_founded = is_new && !config.joins && config.members.len() == 1;
         let configured_secret = config.secret.clone();
-        Self {
-            has_founded,
-            formed_at,
-            is_adopted: config.adopt_copy,
-            configured_secret,
-            ..Self::default()
-        }
+        Self { has_founded, is_adopted: config.adopt_copy, configured_secret, ..Self::default() }
     }
 }
 
@@ -158,8 +146,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         // A node that lost a generated secret with its disk cannot verify the members of its old cluster, and must not serve beside them.
         let may_have_lost_its_disk = self.standing.has_founded
             && self.standing.configured_secret.is_empty()
-            && self.roster.version() == 0
-            && self.clock.monotonic() < self.standing.formed_at + UNPROVEN_CLAIM_WINDOW;
+            && self.roster.version() == 0;
         if may_have_lost_its_disk && *claim == (Claim::InCluster { lists_this_node: true }) {
             return self.outgrow();
         }

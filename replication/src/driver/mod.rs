@@ -174,12 +174,12 @@ impl Driver {
         // Before the first peer is heard: an older copy of a member must not get a word in while the log is being applied.
         links.learn(self.incarnations.iter().copied());
         let is_new = self.meta.formation.is_empty();
+        let standing = Standing::at_start(&self.config, is_new);
         if is_new && !self.form(&mut links, &mut peer_events, intake, &status).await? {
             drop(self.log.send(LogRequest::Close).await);
             drop(outlet.send(Outlet::Stopped).await);
             return Ok(());
         }
-        let standing = Standing::at_start(&self.config, is_new, clock.monotonic());
         let _ = status.set_waiting(""); // that it waits no more is no news worth a line
         status.set_syncs(Arc::clone(&self.syncs));
         let node_config = self.node_config();

@@ -349,25 +349,34 @@ async fn claim_membership(net: &MemoryNet) {
     assert!(matches!(outcome, Ok(Outcome::Unproven { .. })), "{outcome:?}");
 }
 
-/// A caller without the secret does not hold up for good a lone node with a configured secret, and stops no node that has served for long.
+/// The caller may be an old member that does not know the configured secret, so the node waits also after the calls have ended.
 #[test]
-fn an_unproven_claim_has_a_limited_effect_on_a_lone_node() {
+fn an_unproven_claim_keeps_a_lone_node_from_beginning_a_cluster() {
     run(async {
         let net = MemoryNet::new();
         let config = with_secret(1, &[1], "configured");
         let one = Running::start(&net, config, MemoryDisk::default()).await.expect("it opens");
         wait_for("it listens", || one.status.waiting().contains("listens")).await;
         claim_membership(&net).await;
-        wait_for("it begins a cluster", || one.is_leader()).await;
+        sleep(TIMEOUT * 4).await;
+        assert!(stored(&one).formation.is_empty());
     });
-    run(async {
-        let net = MemoryNet::new();
-        let config = with_secret(1, &[1], "");
-        let one = Running::start(&net, config, MemoryDisk::default()).await.expect("it opens");
-        wait_for("it begins a cluster", || one.is_leader()).await;
-        sleep(Duration::from_secs(601)).await;
-        claim_membership(&net).await;
-        sleep(TIMEOUT).await;
-        assert!(one.seen.borrow().end.is_none() && stored(&one).barred.is_none());
-    });
+}
+
+/// An old member may call at any time. Only a node with a configured secret can tell it from an impostor, and goes on.
+#[test]
+fn a_late_unproven_claim_stops_a_lone_node_unless_its_secret_is_configured() {
+    for values in ["", "configured"] {
+        run(async {
+            let net = MemoryNet::new();
+            let config = with_secret(1, &[1], values);
+            let one = Running::start(&net, config, MemoryDisk::default()).await.expect("it opens");
+            wait_for("it begins a cluster", || one.is_leader()).await;
+            sleep(Duration::from_secs(700)).await;
+            claim_membership(&net).await;
+            sleep(TIMEOUT).await;
+            assert_eq!(one.seen.borrow().end.is_some(), values.is_empty());
+            assert_eq!(stored(&one).barred.is_some(), values.is_empty());
+        });
+    }
 }
