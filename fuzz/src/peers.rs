@@ -10,7 +10,8 @@ const KEY: [u8; 32] = [0xAB; 32];
 /// The challenge of one of two forming nodes.
 fn forming(from: u64, to: u64, has_secret: bool) -> Challenge {
     let members = [1, 2].map(|id| Member { id, host: format!("node-{id}"), port: 7000 });
-    let bootstrap = Some(Bootstrap { list: InitialList::new(&members, false), has_secret });
+    let secret_hash = if has_secret { vec![1; 32] } else { Vec::new() };
+    let bootstrap = Some(Bootstrap { list: InitialList::new(&members, false), secret_hash });
     Challenge { from, to, nonce: vec![from as u8; 32].into(), bootstrap, ..Challenge::default() }
 }
 
@@ -40,7 +41,7 @@ pub fn peer_handshake(input: &[u8]) {
                     assert!(!text.contains(char::is_control), "{text:?}");
                 }
                 assert!(!matches!(outcome, Ok(Outcome::Proven)));
-                let may_share = dials && own.bootstrap.as_ref().is_some_and(|it| it.has_secret);
+                let may_share = dials && own.bootstrap.as_ref().is_some_and(Bootstrap::has_secret);
                 assert!(may_share || !sent.windows(KEY.len()).any(|bytes| bytes == KEY));
             }
         }

@@ -109,8 +109,8 @@ pub enum Heard {
 pub enum Claim {
     /// It is forming with the same list, and has no secret yet.
     AwaitsSecret,
-    /// It is forming with the same list, and will send this node the generated secret.
-    OffersSecret,
+    /// It is forming with the same list, and will send this node the generated secret that has this hash.
+    OffersSecret(Vec<u8>),
     /// It is forming, and the two nodes have no secret in common.
     OtherSecret,
     /// It is forming with another list. The message shows both lists.
@@ -333,7 +333,7 @@ impl Forming {
         let weight = |claim: &Claim| match claim {
             Claim::InCluster { lists_this_node } => 2 + u8::from(*lists_this_node),
             Claim::OtherSecret => 1,
-            Claim::AwaitsSecret | Claim::OffersSecret | Claim::OtherList(_) => 0,
+            Claim::AwaitsSecret | Claim::OffersSecret(_) | Claim::OtherList(_) => 0,
         };
         let (&peer, (claim, _)) = self.claims.iter().max_by_key(|(_, (claim, _))| weight(claim))?;
         match claim {
@@ -351,7 +351,7 @@ impl Forming {
                 "node {peer} and this node do not have the same cluster secret. No cluster has been formed: start all nodes with the \
                  same --cluster-secret-file or STEADFAST_CLUSTER_SECRET, or all with neither and with empty directories"
             )),
-            Claim::AwaitsSecret | Claim::OffersSecret | Claim::OtherList(_) => None,
+            Claim::AwaitsSecret | Claim::OffersSecret(_) | Claim::OtherList(_) => None,
         }
     }
 

@@ -58,6 +58,14 @@ impl ClusterSecret {
         text
     }
 
+    /// The SHA-256 of the keys, or nothing if there are none. Show it only for a generated secret: others could be guessed from it.
+    pub fn hash(&self) -> Vec<u8> {
+        if self.is_empty() {
+            return Vec::new();
+        }
+        digest::digest(&digest::SHA256, self.encode()).as_ref().to_vec()
+    }
+
     /// The keys as bytes, one after the other.
     pub(crate) fn encode(&self) -> &[u8] {
         self.keys.as_flattened()

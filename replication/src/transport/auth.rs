@@ -7,7 +7,9 @@
 //! A MAC covers the role of its sender, both node ids and both nonces, so it cannot be reflected, relayed to another node or replayed.
 //! The frames that follow are neither encrypted nor signed; that needs TLS.
 //!
-//! Nodes that form a cluster without a configured secret also use these messages to share a generated one (`Bootstrap`).
+//! Nodes that form a cluster without a configured secret also use these messages to share a generated one (`Bootstrap`). Anybody can call
+//! a node, so neither side trusts a stream that it has accepted. The giver sends the secret only on a stream that it has dialled, and the
+//! taker keeps it only if the giver has shown its hash on a stream that the taker has dialled.
 
 use std::io;
 use std::time::Duration;
@@ -57,9 +59,16 @@ pub struct Bootstrap {
     /// Its `--cluster` list.
     #[prost(message, required, tag = "1")]
     pub list: InitialList,
-    /// Whether it has stored a generated secret.
-    #[prost(bool, tag = "2")]
-    pub has_secret: bool,
+    /// The hash of the generated secret that it has stored; empty if it has none.
+    #[prost(bytes = "vec", tag = "3")]
+    pub secret_hash: Vec<u8>,
+}
+
+impl Bootstrap {
+    /// Whether the node has stored a generated secret.
+    pub fn has_secret(&self) -> bool {
+        !self.secret_hash.is_empty()
+    }
 }
 
 /// The second frame in each direction. Its field numbers differ from those of a `PeerFrame`, so that no random bytes decode as one.
@@ -84,8 +93,13 @@ pub enum Outcome {
         /// The id that the peer takes this node for.
         to: u64,
     },
-    /// The peer forms a cluster with this node, and has sent it the generated secret.
-    Received(ClusterSecret),
+    /// The dialer says that it forms a cluster with this node, and has sent a secret. Nothing has been proven.
+    Received {
+        /// The id that the peer gives as its own.
+        peer: u64,
+        /// What it has sent.
+        secret: ClusterSecret,
+    },
     /// The two nodes have no key in common.
     Unproven {
         /// The id that the peer gives as its own.
@@ -111,7 +125,10 @@ impl Challenge {
     fn shares_secret_with(&self, other: &Self) -> bool {
         self.bootstrap.as_ref().zip(other.bootstrap.as_ref()).is_some_and(|(giver, taker)| {
             let is_listed = self.from != other.from && taker.list.contains(self.from);
-            giver.has_secret && !taker.has_secret && is_listed && giver.list.matches(&taker.list)
+            giver.has_secret()
+                && !taker.has_secret()
+                && is_listed
+                && giver.list.matches(&taker.list)
         })
     }
 
@@ -121,8 +138,8 @@ impl Challenge {
             _ if peer.in_cluster => Claim::InCluster { lists_this_node: peer.lists_receiver },
             (Some(own), Some(theirs)) => match own.list.conflict(peer.from, &theirs.list) {
                 Some(conflict) => conflict,
-                None if !theirs.has_secret => Claim::AwaitsSecret,
-                None if !own.has_secret => Claim::OffersSecret,
+                None if !theirs.has_secret() => Claim::AwaitsSecret,
+                None if !own.has_secret() => Claim::OffersSecret(theirs.secret_hash.clone()),
                 None => Claim::OtherSecret,
             },
             _ => Claim::OtherSecret,
@@ -181,7 +198,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
             |shared: &ClusterSecret| !shared.is_empty() && peer.shares_secret_with(&own);
         Ok(match ClusterSecret::decode(&proof.secret).filter(is_shared) {
             _ if key.is_some() => Outcome::Proven,
-            Some(shared) => Outcome::Received(shared),
+            Some(shared) => Outcome::Received { peer: peer.from, secret: shared },
             None => own.unproven(&peer),
         })
     })

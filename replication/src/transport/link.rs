@@ -76,7 +76,7 @@ pub enum PeerEvent {
         /// Whether it answered at that node's address. Otherwise it called from an unknown one.
         was_dialled: bool,
     },
-    /// A peer that forms the cluster with this node has sent the generated secret.
+    /// A peer that forms the cluster with this node has sent the generated secret, and has shown its hash at its listed address.
     SecretReceived(ClusterSecret),
     /// A frame.
     Frame {

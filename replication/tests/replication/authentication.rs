@@ -196,7 +196,7 @@ fn only_a_generated_secret_is_shared_and_only_while_forming() {
             };
             let mut listener = net.bind("", 3).await.expect("the port is free");
             let list = InitialList::new(&config(3, &THREE).members, true);
-            let bootstrap = Some(Bootstrap { list, has_secret: false });
+            let bootstrap = Some(Bootstrap { list, secret_hash: Vec::new() });
             let ask = |peer: &Challenge| {
                 assert_eq!(peer.bootstrap, None);
                 (Challenge { bootstrap, ..challenge(3, peer.from) }, ClusterSecret::default())
@@ -207,6 +207,56 @@ fn only_a_generated_secret_is_shared_and_only_while_forming() {
             assert_eq!(read(&mut wire).await, None);
         });
     }
+}
+
+/// A caller that poses as a listed node can neither plant its secret in a forming node nor fetch the generated one.
+#[test]
+fn a_caller_neither_plants_nor_fetches_a_secret() {
+    run(async {
+        let net = MemoryNet::new();
+        let call = async |from: u64, to: u16, secret: &ClusterSecret| {
+            let list = InitialList::new(&config(from, &THREE).members, true);
+            let bootstrap = Some(Bootstrap { list, secret_hash: secret.hash() });
+            let own = Challenge { bootstrap, ..challenge(from, to.into()) };
+            let (mut near, mut far) = tokio::io::duplex(1 << 16);
+            let mut wire = net.connect("", to).await.expect("it listens");
+            // Records what the node sends, of which `dial` returns only a summary.
+            let record = async {
+                let mut frames = Vec::new();
+                for _ in 0..2 {
+                    let sent = frame::read(&mut far, GREETING_BYTES_MAX, TIMEOUT).await;
+                    write(&mut wire, &sent.expect("the caller sends two frames")).await;
+                    let answer = read(&mut wire).await.expect("the node answers");
+                    frame::write(&mut far, &answer, TIMEOUT).await.expect("the caller reads");
+                    frames.push(answer);
+                }
+                frames
+            };
+            let (outcome, frames) = tokio::join!(auth::dial(&mut near, &own, secret), record);
+            assert!(matches!(outcome, Ok(Outcome::Unproven { .. })), "{outcome:?}");
+            sleep(TIMEOUT).await;
+            frames
+        };
+        let planted = ClusterSecret::parse("planted").expect("it is one value");
+        let two = start(&net, 2, "", MemoryDisk::default()).await;
+        sleep(TIMEOUT).await;
+        // The second call finds the hash that the first one has shown.
+        for _ in 0..2 {
+            call(1, 2, &planted).await;
+            assert!(stored(&two).secret.is_empty());
+        }
+
+        // Node 1 generates the secret once it takes node 3 to be waiting for it.
+        let one = start(&net, 1, "", MemoryDisk::default()).await;
+        sleep(TIMEOUT).await;
+        call(3, 1, &ClusterSecret::default()).await;
+        wait_for("node 2 has the secret", || !stored(&two).secret.is_empty()).await;
+        assert_reveals_nothing(&call(3, 1, &ClusterSecret::default()).await, &[stored(&one)]);
+
+        let nodes = [one, two, start(&net, 3, "", MemoryDisk::default()).await];
+        all_serve(&nodes).await;
+        assert!(nodes.iter().all(|node| stored(node).secret != planted));
+    });
 }
 
 /// One node loses its power at each disk operation of the formation in turn. Then all lose it, and they still share one secret.

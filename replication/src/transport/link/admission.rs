@@ -1,7 +1,7 @@
 //! Decides which peers get as far as a hello: those that prove the cluster secret. While a cluster forms, it also compares their lists.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -27,6 +27,8 @@ pub struct Admission {
     random: Random,
     /// The listed peers that have answered at their addresses.
     reached: RefCell<BTreeSet<u64>>,
+    /// The hash of the generated secret that each peer has last offered at its own address.
+    offers: RefCell<BTreeMap<u64, Vec<u8>>>,
 }
 
 impl Admission {
@@ -40,7 +42,8 @@ impl Admission {
     ) -> Self {
         let is_configured = !configured.is_empty();
         let secret = RefCell::new(if is_configured { configured } else { stored }.clone());
-        Self { members, joins, secret, is_configured, random, reached: RefCell::default() }
+        let (reached, offers) = (RefCell::default(), RefCell::default());
+        Self { members, joins, secret, is_configured, random, reached, offers }
     }
 
     /// Whether this node forms a cluster together with others. A node that joins or begins alone listens to any cluster.
@@ -137,7 +140,7 @@ impl<N: Net> Shared<N> {
         let secret = admission.secret.borrow().clone();
         let in_cluster = identity.record.is_some();
         let bootstrap = (!in_cluster && !admission.is_configured && !admission.joins)
-            .then(|| Bootstrap { list: admission.list(), has_secret: !secret.is_empty() });
+            .then(|| Bootstrap { list: admission.list(), secret_hash: secret.hash() });
         let challenge = Challenge {
             from: identity.node_id,
             to,
@@ -149,13 +152,35 @@ impl<N: Net> Shared<N> {
         (challenge, secret)
     }
 
+    /// Ends the pause before the next attempt to dial `peer`, if this node dials it.
+    fn dial_now(&self, peer: u64) {
+        if let Some(back) = self.back.borrow().get(&peer) {
+            back.notify_waiters();
+        }
+    }
+
     /// Succeeds only for a proven peer, and reports what another one has said.
     async fn require_proof(&self, outcome: Outcome, was_dialled: bool) -> io::Result<()> {
         match outcome {
             Outcome::Proven => return Ok(()),
             Outcome::WrongNode { .. } => {}
-            Outcome::Received(secret) => self.tell(PeerEvent::SecretReceived(secret)).await?,
+            Outcome::Received { peer, secret } => {
+                let was_offered = self.admission.offers.borrow().get(&peer) == Some(&secret.hash());
+                if was_offered {
+                    self.tell(PeerEvent::SecretReceived(secret)).await?;
+                } else {
+                    self.dial_now(peer); // to learn the hash; a real peer then sends the secret again
+                }
+            }
             Outcome::Unproven { peer, claim } => {
+                let has_secret = !self.admission.secret.borrow().is_empty();
+                match &claim {
+                    Claim::OffersSecret(hash) if was_dialled => {
+                        self.admission.offers.borrow_mut().insert(peer, hash.clone());
+                    }
+                    Claim::AwaitsSecret if has_secret && !was_dialled => self.dial_now(peer),
+                    _ => {}
+                }
                 if matches!(claim, Claim::OtherSecret | Claim::InCluster { .. }) {
                     let text = format!(
                         "the two nodes do not have the same cluster secret. Either one of them has lost its disk or is an impostor, \
