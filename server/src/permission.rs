@@ -74,6 +74,27 @@ impl Credential {
     }
 }
 
+/// A user and a credential that a connection had when it started something that outlasts its next `AUTH`.
+#[derive(Debug)]
+pub(crate) struct PastLogin {
+    user: UserName,
+    credential: Credential,
+}
+
+impl PastLogin {
+    /// The login that `session` has now.
+    pub(crate) fn of(session: &Session) -> Self {
+        Self { user: session.user.clone(), credential: session.credential }
+    }
+
+    /// Whether the login would have failed after a change to the user `name` at log time `changed`. `now` is `None` for a deleted user.
+    fn was_revoked(&self, name: &[u8], now: Option<&User>, changed: UnixMillis) -> bool {
+        self.user.as_deref().unwrap_or(DEFAULT) == name
+            && changed < self.credential.time
+            && now.is_none_or(|user| self.credential.was_revoked(user, changed))
+    }
+}
+
 /// What applied entries have done to users, and so to their connections.
 #[derive(Debug, Default)]
 pub(crate) struct UserEvents {
@@ -335,6 +356,7 @@ impl<C: Clock> Shell<C> {
             if let Some(now) = now {
                 self.drop_revoked_reads(name, now, *time);
             }
+            self.drop_revoked_observers(name, now.as_deref(), *time);
         }
         events.disconnected.iter().flat_map(|name| self.clients_of(name)).for_each(expel);
         if events.is_file_loaded {
@@ -354,6 +376,21 @@ impl<C: Clock> Shell<C> {
             if line.has_read(is_revoked) {
                 line.abandon();
                 line.wake();
+            }
+        }
+    }
+
+    /// Closes the connections that began `MONITOR` or tracking under a login that a change to the user `name` has overtaken.
+    fn drop_revoked_observers(&self, name: &[u8], now: Option<&User>, changed: UnixMillis) {
+        for client in self.clients.values() {
+            let session = client.session.borrow();
+            let is_revoked = [&session.monitor_login, &session.tracking_login]
+                .into_iter()
+                .flatten()
+                .any(|login| login.was_revoked(name, now, changed));
+            drop(session);
+            if is_revoked {
+                expel(client);
             }
         }
     }

@@ -14,7 +14,7 @@ use steadfast_core::reply::Reply;
 use steadfast_core::stamp::UnixMillis;
 
 use crate::packed::PackedCommands;
-use crate::permission::Credential;
+use crate::permission::{Credential, PastLogin};
 use crate::pubsub::Events;
 use crate::refusal;
 use crate::resp::Protocol;
@@ -204,12 +204,16 @@ pub struct Session {
     pub watch_refused: bool,
     /// MONITOR.
     pub monitors: bool,
+    /// The login under which it last ran MONITOR.
+    pub(crate) monitor_login: Option<PastLogin>,
     /// CLIENT NO-EVICT.
     pub no_evict: bool,
     /// CLIENT NO-TOUCH.
     pub no_touch: bool,
     /// CLIENT TRACKING.
     pub tracking: Option<Box<Mode>>,
+    /// The login under which it last switched tracking on, while that is on.
+    pub(crate) tracking_login: Option<PastLogin>,
     /// REPLCONF rdb-only: it wants a dump of the state, and does not take this node for one that it could follow.
     pub takes_dump: bool,
 }
@@ -287,9 +291,11 @@ impl Session {
             blocked: false,
             watch_refused: false,
             monitors: false,
+            monitor_login: None,
             no_evict: false,
             no_touch: false,
             tracking: None,
+            tracking_login: None,
             takes_dump: false,
         }
     }

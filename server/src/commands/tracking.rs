@@ -7,6 +7,7 @@ use steadfast_core::reply::Reply;
 
 use super::LocalHandler::{self, Plain};
 use super::{LocalOutcome, NodeFacts};
+use crate::permission::PastLogin;
 use crate::session::Session;
 use crate::tracking::{Asked, Mode};
 
@@ -108,6 +109,7 @@ fn tracking(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> 
     });
     new.map(|new| {
         let old = std::mem::replace(&mut session.tracking, new.map(Box::new));
+        session.tracking_login = session.tracking.is_some().then(|| PastLogin::of(session));
         node.tracking_mut().set(session.id, old.as_deref(), session.tracking.as_deref());
         Reply::Ok
     })

@@ -9,6 +9,7 @@ use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
 use crate::activity::CommandFigures;
+use crate::permission::PastLogin;
 use crate::session::Session;
 
 type Run = fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome;
@@ -178,6 +179,7 @@ fn latency_reset(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> L
 /// Said again it is answered again, where Redis says nothing.
 fn monitor(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     session.monitors = true;
+    session.monitor_login = Some(PastLogin::of(session));
     node.monitor(session, true);
     LocalOutcome::Reply(Reply::Ok)
 }

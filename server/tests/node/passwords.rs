@@ -109,6 +109,14 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
         assert_eq!(words(&reader.receive().expect("AUTH needs no majority")), "OK");
         (pipeline, reader)
     });
+    // Nor must a later login hide the one under which a client began to observe others.
+    let observers = ["MONITOR", "CLIENT TRACKING ON BCAST"].map(|command| {
+        let mut observer = Client::connect(cluster.nodes[2].port).expect("it listens");
+        run(&mut observer, "AUTH old");
+        run(&mut observer, command);
+        assert!(logs_in_as_weak(&mut observer), "{command}");
+        (command, observer)
+    });
     cluster.nodes[..2].iter().for_each(|node| node.signal("CONT"));
     for (pipeline, mut reader) in readers {
         for reply in pipeline.lines().map_while(|_| reader.receive().ok()) {
@@ -121,6 +129,15 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
     run(&mut client, "SET later 1");
     assert_eq!(said(&mut client, "EXISTS forbidden"), "0");
     assert!(late.call(&["GET", "later"]).is_err());
+    for (command, mut observer) in observers {
+        assert!(!logs_in_as_weak(&mut observer), "still connected after {command}");
+    }
+}
+
+/// Whether the connection is open and `AUTH` succeeds. Skips the lines that a monitor receives.
+fn logs_in_as_weak(client: &mut Client) -> bool {
+    client.send(&["AUTH", "weak", "w"]).is_ok()
+        && std::iter::from_fn(|| client.receive().ok()).any(|reply| words(&reply) == "OK")
 }
 
 /// The documented rotation. After each step, the password that clients use then works on every node, and so does a health check.
