@@ -36,20 +36,27 @@ pub(super) struct Collector {
     /// The last `dir`. Redis makes it the working directory, so relative paths start there.
     dir: Option<PathBuf>,
     stdin: String,
+    /// Stands in for standard input, which a running node must not read again.
+    saved_stdin: Option<String>,
 }
 
 impl Collector {
-    /// Starts with directives that all others override. A `dir` among them does not affect relative paths.
-    pub(super) fn with_defaults(lines: Vec<Line>) -> Self {
-        Self { lines, ..Self::default() }
+    /// Starts with directives that all others override. A `dir` among them does not affect relative paths. With `saved_stdin`, `-`
+    /// gives that text instead of standard input.
+    pub(super) fn with_defaults(lines: Vec<Line>, saved_stdin: Option<String>) -> Self {
+        Self { lines, saved_stdin, ..Self::default() }
     }
 
     /// Adds the directives of a file, of all files that match a wildcard pattern, or of standard input for `-`.
     pub(super) fn read(&mut self, path: &str, depth: usize) -> Result<(), String> {
         if path == "-" {
-            let mut bytes = Vec::new();
-            io::stdin().read_to_end(&mut bytes).map_err(|error| unreadable(path, &error))?;
-            let text = String::from_utf8_lossy(&bytes);
+            let text = if let Some(saved) = &mut self.saved_stdin {
+                std::mem::take(saved)
+            } else {
+                let mut bytes = Vec::new();
+                io::stdin().read_to_end(&mut bytes).map_err(|error| unreadable(path, &error))?;
+                String::from_utf8_lossy(&bytes).into_owned()
+            };
             self.stdin.push_str(&text);
             return self.add(file::lines(path, &text)?, depth);
         }

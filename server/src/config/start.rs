@@ -30,10 +30,19 @@ impl Config {
         arguments: &[String],
         environment: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Started, String> {
+        Self::start_with_stdin(arguments, environment, None)
+    }
+
+    /// Like `start`, but uses `saved_stdin`, if given, instead of reading standard input.
+    pub(super) fn start_with_stdin(
+        arguments: &[String],
+        environment: &dyn Fn(&str) -> Option<String>,
+        saved_stdin: Option<String>,
+    ) -> Result<Started, String> {
         let (file, given) = file::arguments(arguments)?;
         let is_password_flag = given.iter().any(|line| line.name == "requirepass");
         let defaults = of_environment(&environment(SETTINGS).unwrap_or_default())?;
-        let mut collector = Collector::with_defaults(defaults);
+        let mut collector = Collector::with_defaults(defaults, saved_stdin);
         file.iter().try_for_each(|path| collector.read(path, 0))?;
         collector.add(given, 0)?;
         let (lines, stdin) = collector.finish();
@@ -67,6 +76,7 @@ impl Config {
         notes.extend(config.read_cluster_secret(environment)?);
         config.sources = Sources {
             arguments: arguments.iter().map(|word| word.as_str().into()).collect(),
+            stdin: stdin.as_str().into(),
             password: has_password.then(|| config.requirepass.clone()),
             is_password_flag,
             environment_password,

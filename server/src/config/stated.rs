@@ -21,6 +21,8 @@ pub(crate) type Values = BTreeMap<&'static str, Vec<u8>>;
 pub struct Sources {
     /// The command line.
     pub(super) arguments: Vec<Secret>,
+    /// The settings that the start has read from standard input.
+    pub(super) stdin: Secret,
     /// The `requirepass` of the start, from any source.
     pub(super) password: Option<Secret>,
     /// Whether that password is a flag, which overrides the config file.
@@ -231,8 +233,10 @@ impl Config {
         let mut next = self.clone();
         if self.file.is_some() {
             let arguments = self.sources.arguments.iter().map(|word| word.reveal().to_owned());
-            next = Self::start(&arguments.collect::<Vec<_>>(), &|name| std::env::var(name).ok())?
-                .config;
+            let arguments: Vec<String> = arguments.collect();
+            let stdin = Some(self.sources.stdin.reveal().to_owned());
+            next =
+                Self::start_with_stdin(&arguments, &|name| std::env::var(name).ok(), stdin)?.config;
         } else {
             next.read_users()?;
         }
@@ -315,6 +319,19 @@ mod tests {
         let blocked = flags.warnings(&cluster.values, Some(2)).concat();
         assert!(blocked.contains("database 2 contains keys") && !blocked.contains("reapply"));
         assert!(flags.warnings(&cluster.values, Some(1)).concat().contains("--reapply-config"));
+    }
+
+    /// Reading the files again uses the text that standard input gave at the start.
+    #[test]
+    fn standard_input_is_read_only_once() {
+        let words = ["/dev/null", "-"].map(str::to_owned);
+        let stdin = Some("maxmemory 1mb\n".to_owned());
+        let started = Config::start_with_stdin(&words, &|_| None, stdin);
+        let mut config = started.expect("it starts").config;
+        for _ in 0..2 {
+            let again = config.read_stated_again().expect("the file is there");
+            assert_eq!(again.values["maxmemory"], b"1048576");
+        }
     }
 
     /// A record without values differs from no record.
