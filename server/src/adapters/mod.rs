@@ -37,7 +37,9 @@ pub(crate) use net::TokioNet;
 pub use null_disk::{NullDisk, NullFile};
 pub use pid_file::PidFile;
 pub use private_files::make_directory_private;
-pub(crate) use private_files::{create_private_directory, create_replacement, private_file};
+pub(crate) use private_files::{
+    create_private_directory, create_private_file, create_replacement, private_file,
+};
 pub use process::SystemProcess;
 pub use service::{answer_parent, daemonize};
 pub use spill::SpillingAllocator;

@@ -26,6 +26,12 @@ pub(crate) fn private_file() -> OpenOptions {
     options
 }
 
+/// Creates an empty file that only its owner can read. A file of that name is removed first, because it would keep its permissions.
+pub(crate) fn create_private_file(path: &Path) -> io::Result<File> {
+    let _ = fs::remove_file(path); // usually there is none, and one that stays makes the next step fail
+    private_file().create_new(true).open(path)
+}
+
 /// Creates a directory that only its owner can use, unless it exists.
 pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)

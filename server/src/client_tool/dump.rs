@@ -12,6 +12,7 @@ use super::options::Options;
 use super::print::{complain, say};
 use super::session::Session;
 use super::{Answer, Stop, plain};
+use crate::adapters::create_private_file;
 use crate::cli::{BackupArgs, password};
 use crate::redis_files::{Input, Item, RdbReader, RdbWriter, Reads};
 
@@ -142,7 +143,7 @@ fn save(file: &Path, write: impl FnOnce(&mut dyn Write) -> Result<u64, Stop>) ->
     part.push(".part");
     let part = PathBuf::from(part);
     let unwritten = |why: io::Error| cannot_write(file, &why);
-    let mut out = File::create(&part).map_err(unwritten)?;
+    let mut out = create_private_file(&part).map_err(unwritten)?;
     let written = write(&mut out).and_then(|bytes| {
         let named = out.sync_all().and_then(|()| fs::rename(&part, file));
         named.map_err(unwritten).map(|()| bytes)

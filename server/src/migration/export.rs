@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout)] // a tool on the command line
 
 use std::collections::BTreeSet;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ use steadfast_core::machine::StateMachine;
 use steadfast_replication::storage::recovered;
 
 use super::arguments::ExportArgs;
-use crate::adapters::FileDisk;
+use crate::adapters::{FileDisk, create_private_file};
 use crate::redis_files::{Reads, write_state};
 use crate::replay;
 
@@ -89,8 +89,7 @@ fn state_in(dir: &Path) -> Result<(StateMachine, String), String> {
 
 fn write(machine: &StateMachine, path: &Path) -> std::io::Result<(u64, Reads)> {
     for reads in [Reads::Redis70, Reads::Redis74] {
-        let file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
-        let mut out = BufWriter::new(file);
+        let mut out = BufWriter::new(create_private_file(path)?);
         if let Some(keys) = write_state(machine, reads, &mut out)? {
             out.into_inner()?.sync_all()?;
             return Ok((keys, reads));

@@ -108,3 +108,24 @@ fn saved_files_keep_their_permissions() {
     let text = fs::read_to_string(&config).expect("it was rewritten");
     assert!(text.contains("requirepass secret") && !text.contains("reapply-config"), "{text}");
 }
+
+/// The tools that write an RDB file make it private, also where an interrupted run has left a temporary file that anybody can read.
+#[test]
+fn backups_and_exports_are_private() {
+    let (dir, out) = (TempDir::new(), TempDir::new());
+    let check = |name: &str, before: &[&str], after: &[&str]| {
+        let (file, part) = (out.path().join(name), out.path().join(format!("{name}.part")));
+        fs::write(&part, "").expect("the directory is ours");
+        set_mode(&part, 0o666);
+        let output = steadfast(before).arg(&file).args(after).output().expect("the tool runs");
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(mode(&file), 0o600, "{name}");
+    };
+    let mut node = Node::start(dir.path(), &[]);
+    run(&mut log_in(&node, ""), "SET key value");
+    let port = node.port.to_string();
+    check("backup.rdb", &["backup"], &["--port", &port]);
+    check("cli.rdb", &["cli", "-p", &port, "--rdb"], &[]);
+    node.kill();
+    check("export.rdb", &["export"], &["--dir", &dir.path().display().to_string()]);
+}
