@@ -91,13 +91,13 @@ impl RdbDirectory {
     ) -> Result<(), SaveError> {
         let mut directory = self.lock();
         let dir = directory.known.dir().to_owned();
-        directory.is_foreign(request)?; // fails before any work is done
+        directory.suffix_for_copy(request)?; // fails before any work is done
         create_private_directory(&dir)?; // a node without persistence has created none
         // A start removes files that end in `.part`.
         let temporary = dir.join(format!("temp-{}.rdb.part", std::process::id()));
         let saved = write(&temporary, request, snapshot).and_then(|(fingerprint, identity)| {
-            if directory.is_foreign(request)? {
-                keep_aside(&dir.join(&request.name))?;
+            if let Some(suffix) = directory.suffix_for_copy(request)? {
+                keep_aside(&dir.join(&request.name), suffix)?;
             }
             directory.known.install(&temporary, &request.name, fingerprint)?;
             directory.last_saved = Some(identity);
@@ -111,17 +111,17 @@ impl RdbDirectory {
 }
 
 impl Directory {
-    /// Whether the save would replace a file that this node has not written.
-    fn is_foreign(&self, request: &SaveRequest) -> Result<bool, SaveError> {
+    /// If the save would replace a file that this node has not written, returns the suffix of the name under which that file is kept.
+    fn suffix_for_copy(&self, request: &SaveRequest) -> Result<Option<&'static str>, SaveError> {
         let fail = |why: &str| Err(SaveError::Failed(why.to_owned()));
         let path = self.known.dir().join(&request.name);
         let existing = match fs::metadata(&path) {
             _ if request.name.is_empty() => return fail("dbfilename is empty"),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             existing => existing?,
         };
         if self.last_saved == Some(FileIdentity::of(&existing)) {
-            return Ok(false);
+            return Ok(None);
         }
         if !existing.is_file() || !request.name.contains(".rdb") && !has_rdb_magic(&path)? {
             return fail(
@@ -132,7 +132,12 @@ impl Directory {
             None | Some(FileStatus::Replaced) if request.keeps_unknown_file => fail(
                 "another file was put there while this node ran, and is left for the next start",
             ),
-            status => Ok(status != Some(FileStatus::Saved)),
+            Some(FileStatus::Saved) if self.known.is_own() => Ok(None),
+            // After a restart, a node without persistence does not recognize its own file, whose copy must not overwrite this one.
+            Some(status) if status != FileStatus::Replaced && !self.known.is_own() => {
+                Ok(Some(".durable"))
+            }
+            _ => Ok(Some(".replaced")),
         }
     }
 }
@@ -144,9 +149,9 @@ fn has_rdb_magic(path: &Path) -> io::Result<bool> {
 }
 
 /// Gives a file a second name, under which it survives being replaced.
-fn keep_aside(path: &Path) -> io::Result<()> {
+fn keep_aside(path: &Path, suffix: &str) -> io::Result<()> {
     let mut aside = path.as_os_str().to_owned();
-    aside.push(".replaced");
+    aside.push(suffix);
     let aside = PathBuf::from(aside);
     let _ = fs::remove_file(&aside); // usually there is none
     fs::hard_link(path, &aside).or_else(|_| fs::rename(path, &aside))?;

@@ -156,6 +156,11 @@ impl KnownFiles {
         &self.dir
     }
 
+    /// Whether this process writes the list. If not, it has no persistence, and the list is that of a durable node in the same directory.
+    pub const fn is_own(&self) -> bool {
+        self.handle.is_some()
+    }
+
     /// The status of the RDB file `name` as it is now. `None` if it is unknown, or can't be read.
     pub fn rdb_status(&self, name: &str) -> Option<FileStatus> {
         self.status(name, Fingerprint::of_rdb(&self.dir.join(name)).ok()?)
@@ -209,7 +214,8 @@ impl KnownFiles {
         self.store(lines)
     }
 
-    /// Renames `written`, a synced RDB file, to `name`. Whenever the process ends, the list names the file that then has that name.
+    /// Renames `written`, a synced RDB file, to `name`. Whenever the process ends, the list names the file that then has that name. A node
+    /// without persistence only renames the file.
     ///
     /// # Errors
     /// The list can't be written or the file can't be renamed, and the old file is still in place. Or the directory can't be synced.
@@ -219,6 +225,10 @@ impl KnownFiles {
         name: &str,
         fingerprint: Fingerprint,
     ) -> io::Result<()> {
+        if !self.is_own() {
+            fs::rename(written, self.dir.join(name))?;
+            return self.sync_directory();
+        }
         let line = |status| Line { status, fingerprint, name: name.to_owned() };
         let mut lines = self.lines.clone();
         lines.retain(|old| *old != line(FileStatus::Pending));

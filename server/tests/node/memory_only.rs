@@ -75,6 +75,22 @@ fn it_leaves_existing_files_alone() {
     }
 }
 
+/// SAVE keeps the `dump.rdb` of a durable node, and later saves and restarts leave that copy alone.
+#[test]
+fn a_save_keeps_the_file_of_a_durable_node() {
+    let dir = TempDir::new();
+    let read = |name: &str| fs::read(dir.path().join(name)).expect("the file exists");
+    let mut node = Node::start(dir.path(), &[]);
+    expect(&mut node.client(), &[("SET key durable", "OK"), ("SAVE", "OK")]);
+    let durable = read("dump.rdb");
+    for _ in 0..2 {
+        node.kill();
+        node.restart_once_with(&OFF);
+        expect(&mut node.client(), &[("SET key volatile", "OK"), ("SAVE", "OK"), ("SAVE", "OK")]);
+        assert!(read("dump.rdb") != durable && read("dump.rdb.durable") == durable);
+    }
+}
+
 /// Commands that promise a disk are refused. SAVE and backups work, and a start loads the saved file as Redis does.
 #[test]
 fn commands_do_not_pretend_that_there_is_a_log() {
