@@ -187,7 +187,15 @@ impl Keyspace {
     }
 
     fn room_for_keys(&self) -> Option<u64> {
-        self.room.least.map(|room| room.saturating_sub(self.metadata_bytes()))
+        self.room.least.map(|room| room.saturating_sub(self.metadata_bytes() + self.table_bytes()))
+    }
+
+    /// About how many bytes of the excess over [`Self::memory_limit`] the eviction of a key removes. Freed slot tables raise the room for
+    /// keys, but not `maxmemory`.
+    fn eviction_gain(&self, place: Place) -> u64 {
+        let tables = self.db(place.db).table_bytes_per_key();
+        let tables_count = tables > 0 && self.memory_limit() == self.room_for_keys();
+        self.item(place).used_bytes() + if tables_count { tables } else { 0 }
     }
 
     /// Whether commands that may need more memory are refused. Under an evicting policy that is so only if nothing is left to evict, or
@@ -214,7 +222,9 @@ impl Keyspace {
     /// Whether it is not `maxmemory` that bounds data, but the memory of the node that has least.
     fn is_short_of_room(&self) -> bool {
         let own = self.settings().maxmemory();
-        self.room.least.is_some_and(|room| own == 0 || room < own)
+        self.room
+            .least
+            .is_some_and(|room| own == 0 || room.saturating_sub(self.table_bytes()) < own)
     }
 
     /// What is told of full memory: clients look for Redis's words, and people need to know what to raise.
@@ -269,8 +279,11 @@ impl Keyspace {
         }
     }
 
+    /// Slot tables do not lower the share: they can take nearly all of the room, and no lock would then be protected.
     fn lock_share(&self) -> u64 {
-        self.memory_limit().map_or(u64::MAX, locks::share_of)
+        let own = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
+        let room = self.room.least.map(|room| room.saturating_sub(self.metadata_bytes()));
+        own.into_iter().chain(room).min().map_or(u64::MAX, locks::share_of)
     }
 
     /// The `rank`-th key of all databases.
@@ -376,7 +389,7 @@ impl StateMachine {
     /// The bytes up to which all lock-like keys are protected. `None` if no limit, policy or `evict-protect` makes that matter.
     pub fn lock_like_bytes_protected(&self) -> Option<u64> {
         let matters = self.evicts() && self.settings().protects();
-        self.memory_limit().filter(|_| matters).map(locks::share_of)
+        self.memory_limit().filter(|_| matters).map(|_| self.keyspace.lock_share())
     }
 
     /// What a command is refused with that may need more memory, when that is full.
@@ -450,10 +463,10 @@ impl StateMachine {
     /// not empty the cache first.
     pub fn evictable_bytes(&self) -> u64 {
         let Some(room) = self.keyspace.room.least.filter(|_| self.evicts()) else { return 0 };
-        self.stored_bytes().saturating_sub(room / 2).min(self.used_bytes())
+        self.stored_bytes().saturating_sub(room / 2).min(self.keyspace.charged_bytes())
     }
 
-    /// Estimated bytes of the whole state: keys and values, scripts, functions, users, subscriptions and blocked requests.
+    /// Estimated bytes of the whole state: keys and values, slot tables, scripts, functions, users, subscriptions and blocked requests.
     pub fn stored_bytes(&self) -> u64 {
         self.keyspace.stored_bytes()
     }
@@ -472,7 +485,8 @@ impl StateMachine {
     /// Whether evicting `bytes` for one request is quick enough, judging by the average size of a key.
     pub(crate) fn can_evict_in_time(&self, bytes: u64) -> bool {
         let keys: usize = self.keyspace.databases.iter().map(Database::key_count).sum();
-        bytes <= self.evicted_keys_max().saturating_mul(self.used_bytes() / (keys as u64).max(1))
+        let average = self.keyspace.charged_bytes() / (keys as u64).max(1);
+        bytes <= self.evicted_keys_max().saturating_mul(average)
     }
 
     /// Evicts about `wanted` bytes for a request that lacks at least `shortfall`, and returns the bytes that were freed. Evicts
@@ -484,7 +498,7 @@ impl StateMachine {
         body: Option<&Body<'_>>,
         sink: &mut dyn Sink,
     ) -> u64 {
-        let (before, evictable) = (self.keyspace.used_bytes(), self.evictable_bytes());
+        let (before, evictable) = (self.keyspace.charged_bytes(), self.evictable_bytes());
         let mut keys_left = self.evicted_keys_max();
         if shortfall > evictable {
             return 0;
@@ -493,7 +507,7 @@ impl StateMachine {
         let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
         let (mut rng, mut misses) = (Rng::seeded(self.stamp.seed ^ self.keyspace.revision), 0);
         let mut protection_max = Protection::Evictable;
-        while before - self.keyspace.used_bytes() < wanted.min(evictable)
+        while before - self.keyspace.charged_bytes() < wanted.min(evictable)
             && misses < MISSES_MAX
             && keys_left > 0
         {
@@ -516,7 +530,7 @@ impl StateMachine {
             self.deliver(sink);
         }
 
-        before - self.keyspace.used_bytes()
+        before - self.keyspace.charged_bytes()
     }
 
     /// Whether what is read from now on counts for no use (CLIENT NO-TOUCH).

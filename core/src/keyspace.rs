@@ -13,6 +13,7 @@ mod renaming;
 mod rewinding;
 mod scripts;
 mod snapshots;
+mod tables;
 mod touching;
 mod uses;
 
@@ -53,6 +54,7 @@ use crate::undo::{Kept, Undo, UndoList};
 use crate::waiters::Waiters;
 use crate::work::Work;
 use databases::Databases;
+pub(crate) use databases::is_charged;
 pub(crate) use memory::Limits;
 pub(crate) use prefetching::Intent;
 pub use prefetching::PREFETCHED_KEYS_MAX;
@@ -72,10 +74,12 @@ const WHOLE: (usize, usize) = (0, usize::MAX);
 #[derive(Debug, Default)]
 pub(crate) struct Database {
     pub(crate) slots: Slots,
-    /// Fenwick tree over the slots' key counts, for uniform random keys.
+    /// Fenwick tree over the slots' key counts, for uniform random keys. It may be empty while there are no keys.
     counts: Vec<u32>,
     keys: usize,
     used_bytes: u64,
+    /// The charge for `slots` and `counts` (`tables.rs`).
+    table_bytes: u64,
     locks: LockUsage,
     pub(crate) deadlines: Deadlines,
     digest: u128,
@@ -103,6 +107,8 @@ pub(crate) struct Keyspace {
     committed_revision: u64,
     /// The sum of the databases' `used_bytes`.
     used_bytes: u64,
+    /// The sum of the databases' `table_bytes`.
+    table_bytes: u64,
     /// The sum of the databases' `locks`.
     pub(crate) locks: LockUsage,
     pub(crate) budget: Rc<Budget>,
@@ -160,7 +166,6 @@ impl Database {
     fn make_slots(&mut self) {
         if self.slots.is_empty() {
             self.slots.make();
-            self.counts = vec![0; SLOTS + 1];
         }
     }
 
@@ -177,6 +182,9 @@ impl Database {
     }
 
     fn count(&mut self, slot: u16, more: bool) {
+        if self.counts.is_empty() {
+            self.counts = vec![0; SLOTS + 1];
+        }
         self.keys = if more { self.keys + 1 } else { self.keys - 1 };
         let mut at = usize::from(slot) + 1;
         while let Some(count) = self.counts.get_mut(at) {
@@ -268,6 +276,7 @@ impl Keyspace {
             first_revision: u64::MAX,
             committed_revision: 0,
             used_bytes: 0,
+            table_bytes: 0,
             locks: LockUsage::default(),
             budget: Rc::default(),
             scripts: Scripts::default(),
@@ -343,7 +352,7 @@ impl Keyspace {
 
     /// Ends a request: its changes stand, and the values that they replaced are freed.
     pub(crate) fn commit(&mut self) {
-        let mut has_removals = false;
+        let (mut has_removals, mut swapped) = (false, Vec::new());
         self.reclaim.note_unfreed(self.undo.bytes());
         let keeps_flushed = self.is_frozen && !is_planted(Canary::SnapshotLosesFlushed);
         for undo in self.undo.drain() {
@@ -355,8 +364,12 @@ impl Keyspace {
                 Undo::Flushed { old, .. } => self.reclaim.raze(*old),
                 Undo::Replaced { old, .. } => old.value.bury(&mut self.reclaim.grave),
                 Undo::Removed(_) => has_removals = true,
+                Undo::Swapped { one, other, .. } => swapped.extend([one, other]),
                 _ => {}
             }
+        }
+        if !swapped.is_empty() {
+            self.trim_swapped(swapped);
         }
         if has_removals {
             self.undo.drain_removals(&mut |Removal { db, item, .. }| {
@@ -388,7 +401,7 @@ impl Keyspace {
     /// Leaves no key.
     pub(crate) fn give_up_keys(&mut self) {
         self.databases.iter_mut().for_each(|database| self.reclaim.raze(core::mem::take(database)));
-        self.used_bytes = 0;
+        (self.used_bytes, self.table_bytes) = (0, 0);
         self.locks = LockUsage::default();
     }
 
@@ -569,7 +582,8 @@ impl Keyspace {
     /// Estimated bytes of the old values that a snapshot in progress has yet to write.
     pub(crate) fn frozen_bytes(&self) -> u64 {
         let frozen = |database: &Database| database.frozen.as_ref().map_or(0, |kept| kept.bytes());
-        let flushed = self.flushed.iter().map(|database| database.used_bytes + frozen(database));
+        let flushed =
+            self.flushed.iter().map(|database| database.charged_bytes() + frozen(database));
         self.databases.iter().map(frozen).chain(flushed).sum()
     }
 
@@ -602,7 +616,9 @@ impl Keyspace {
         let position = table.len();
         table.push(self.hash_key, key, record);
         database.count(slot, true);
-        self.join(Place { db, slot, position }, WHOLE, 0);
+        let place = Place { db, slot, position };
+        self.join(place, WHOLE, 0);
+        self.update_tables(place);
     }
 
     /// Deletes an item.
@@ -620,7 +636,7 @@ impl Keyspace {
         }
         self.signal_gone(place.db, &old.key);
 
-        let deleted_at = self.databases[place.db].set_deleted_at(place.slot, revision);
+        let deleted_at = self.record_deletion(place, revision);
         let Place { db, slot, position } = place;
         self.undo.push_removal(Removal { db, slot, position, deleted_at, item: old });
     }
@@ -689,6 +705,7 @@ impl Keyspace {
         let old = core::mem::replace(&mut self.databases[db], empty);
         self.reclaim.note(KEYS_PER_DATABASE, 0);
         self.used_bytes -= old.used_bytes;
+        self.table_bytes -= old.table_bytes;
         self.locks.count_all(&old.locks, false);
         let is_repeated = old.flushed_at > self.committed_revision;
         self.undo.push(Undo::Flushed { db, old: Box::new(old), is_repeated });
@@ -713,6 +730,7 @@ impl Keyspace {
         self.databases[other].swapped_at = revision;
         self.undo.push(Undo::Swapped { one, other, swapped_at });
         for db in [one, other] {
+            self.update_charge(db);
             let waited_for = self.waiters.keys_of_db(db);
             self.work.build(waited_for.len());
             waited_for.iter().for_each(|key| self.signal(db, key));
@@ -741,7 +759,7 @@ impl Keyspace {
     /// Whether a missing key may have been there since the state had this revision.
     pub(crate) fn was_there_since(&self, db: usize, key: &[u8], revision: u64) -> bool {
         let database = &self.databases[db];
-        let in_slot = database.slots.at(slot_of(key)).deleted_at > revision;
+        let in_slot = is_charged(db) || database.slots.at(slot_of(key)).deleted_at > revision;
         let hash = || hash_of(self.hash_key, key);
         database.flushed_at > revision
             || (in_slot && self.deletions.has(db, hash(), revision) != Some(false))

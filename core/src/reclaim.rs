@@ -49,7 +49,7 @@ pub(crate) fn size(value: &Value) -> Size {
 impl Reclaim {
     /// Takes a database that nobody needs any more.
     pub(crate) fn raze(&mut self, database: Database) {
-        self.unfreed_bytes += database.used_bytes();
+        self.unfreed_bytes += database.charged_bytes();
         self.databases.push(database);
     }
 

@@ -101,6 +101,12 @@ impl Group {
         self.slots.iter().map(|slot| slot.digest).fold(0, u128::wrapping_add)
     }
 
+    /// Whether no slot has a key or remembers a deletion.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.indexes.iter().all(|index| index.len() == 0)
+            && self.slots.iter().all(|slot| slot.deleted_at == 0)
+    }
+
     /// Buries what takes long to free of a slot that nobody needs any more, nor those before it.
     pub(crate) fn bury(&mut self, number: u16, grave: &mut Grave) {
         let SlotMut { group, number } = self.at_mut(number);

@@ -49,6 +49,13 @@ impl Slots {
         group.get_or_insert_default().at_mut(number)
     }
 
+    /// Frees the group with this number if none of its slots has a key or remembers a deletion.
+    pub(crate) fn free_if_unused(&mut self, group: usize) {
+        if let Some(group) = self.groups.get_mut(group) {
+            group.take_if(|group| group.is_unused());
+        }
+    }
+
     /// The sum of all slots' digests.
     pub(crate) fn digest(&self) -> u128 {
         self.groups.iter().flatten().map(|group| group.digest()).fold(0, u128::wrapping_add)

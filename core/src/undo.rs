@@ -5,7 +5,7 @@ use alloc::vec::{Drain, Vec};
 
 use crate::acl;
 use crate::functions;
-use crate::keyspace::{Database, Place};
+use crate::keyspace::{Database, Place, is_charged};
 use crate::pubsub;
 use crate::record::{Content, Record};
 use crate::scripts::{self, Scripts};
@@ -115,7 +115,11 @@ impl Undo {
             Self::Overwritten { bytes, .. } => (bytes.len() as u64, 0),
             Self::Renamed { key, .. } => (UNDO_BYTES + 2 * key.len() as u64, 0),
             Self::Flushed { old, is_repeated, .. } => {
-                (u64::from(*is_repeated) * DATABASE_BYTES + old.used_bytes(), 0)
+                (u64::from(*is_repeated) * DATABASE_BYTES + old.charged_bytes(), 0)
+            }
+            // Until the commit, the charged database may have groups without keys.
+            Self::Swapped { one, other, .. } if is_charged(*one) != is_charged(*other) => {
+                (DATABASE_BYTES, 0)
             }
             Self::Script(change) => (change.bytes() as u64, 0),
             Self::ScriptsFlushed(scripts) => (scripts.size().1 as u64, 0),

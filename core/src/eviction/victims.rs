@@ -96,7 +96,8 @@ impl<'a> Search<'a> {
     fn choose(&mut self, picked: Place) {
         let place = self.heavier_than(picked).unwrap_or(picked);
         let item = self.keyspace.item(place);
-        let (key, revision, bytes) = (item.key.to_vec(), item.record.changed, item.used_bytes());
+        let (key, revision) = (item.key.to_vec(), item.record.changed);
+        let bytes = self.keyspace.eviction_gain(place);
         self.chosen.insert(place);
         self.missing_bytes = self.missing_bytes.saturating_sub(bytes);
         self.victims.push(Victim { db: place.db as u16, key, revision, bytes });

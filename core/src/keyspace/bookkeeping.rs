@@ -156,6 +156,7 @@ impl Keyspace {
         database.freeze(place.slot, Some(last)); // it moves to where the other was
         let item = database.slots.at_mut(place.slot).swap_remove(self.hash_key, place.position);
         database.slots.close_up(place.slot, self.hash_key);
+        self.update_tables(place);
         item
     }
 }

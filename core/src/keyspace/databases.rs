@@ -9,6 +9,11 @@ use super::Database;
 /// The number of databases that are always allocated, and found without a search.
 const DIRECT: usize = 16;
 
+/// Whether the slot tables of this database count against a node's data limit (`tables.rs`).
+pub(crate) const fn is_charged(db: usize) -> bool {
+    db >= DIRECT
+}
+
 /// All databases. Indexing with any number succeeds: an unallocated database reads as empty, and a mutable access allocates it.
 ///
 /// Replicas may differ in which empty databases are allocated, for example after a rollback or a restore. No reply, digest or snapshot

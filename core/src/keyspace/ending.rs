@@ -45,9 +45,8 @@ impl Keyspace {
         if !is_planted(Canary::EndsKeepCopies) {
             self.tell_change(&key);
         }
-        let database = &mut self.databases[place.db];
-        let deleted_at = database.slots.at(place.slot).deleted_at;
-        database.set_deleted_at(place.slot, deleted_at.max(record.changed));
+        let deleted_at = self.databases[place.db].slots.at(place.slot).deleted_at;
+        self.record_deletion(place, deleted_at.max(record.changed));
         self.deletions.push(place.db, hash_of(self.hash_key, &key), record.changed);
         self.reclaim.note_unfreed(record.value.used_bytes() as u64);
         record.value.bury(&mut self.reclaim.grave);

@@ -35,6 +35,16 @@ impl Keyspace {
         self.used_bytes
     }
 
+    /// The charge for the slot tables of the databases beyond the first 16.
+    pub(crate) const fn table_bytes(&self) -> u64 {
+        self.table_bytes
+    }
+
+    /// Estimated bytes that deleting all keys would free.
+    pub(crate) const fn charged_bytes(&self) -> u64 {
+        self.used_bytes + self.table_bytes
+    }
+
     /// Estimated bytes of the rest of the state: scripts, functions, settings, users, subscriptions and blocked requests.
     #[inline]
     pub(crate) fn metadata_bytes(&self) -> u64 {
@@ -46,7 +56,7 @@ impl Keyspace {
     /// Estimated bytes of the whole state.
     #[inline]
     pub(crate) fn stored_bytes(&self) -> u64 {
-        self.used_bytes + self.metadata_bytes()
+        self.charged_bytes() + self.metadata_bytes()
     }
 
     /// Estimated bytes of the state and of the undo list.

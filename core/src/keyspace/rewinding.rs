@@ -60,6 +60,7 @@ impl Keyspace {
                 slot.swap_insert(self.hash_key, place.position, old);
                 database.count(place.slot, true);
                 self.join(place, WHOLE, 0);
+                self.update_tables(place);
             }
             Undo::Overwritten { place, facts, length, offset, bytes, is_first } => {
                 if is_first {
@@ -79,6 +80,7 @@ impl Keyspace {
             Undo::Renamed { db, key, was_listed } => drop(self.moved.set(db, &key, was_listed)),
             Undo::Flushed { db, old, .. } => {
                 self.used_bytes += old.used_bytes;
+                self.table_bytes += old.table_bytes;
                 self.locks.count_all(&old.locks, true);
                 self.databases[db] = *old;
             }
@@ -87,6 +89,8 @@ impl Keyspace {
                 self.databases.swap(one, other);
                 self.moved.swap(one, other);
                 (self.databases[one].swapped_at, self.databases[other].swapped_at) = swapped_at;
+                self.update_charge(one);
+                self.update_charge(other);
             }
             Undo::Script(change) => self.scripts.undo(change),
             Undo::ScriptsFlushed(scripts) => self.scripts = *scripts,

@@ -12,7 +12,7 @@ use crate::collections::{BoxedSet, Grave, HashForm, Set, Zset};
 use crate::hash::SLOTS;
 use crate::mark::{self, Mark};
 use crate::record::{Item, Value};
-use crate::slot::SlotRef;
+use crate::slot::{GROUP_SLOTS, SlotRef};
 
 /// Estimated bytes of a kept item, beside its key and value.
 const KEPT_ITEM_BYTES: usize = 160;
@@ -24,8 +24,8 @@ pub(crate) struct Frozen {
     pub(crate) number: usize,
     /// The first slot, and item of it, that is not written yet.
     next: (usize, usize),
-    /// By number; none at all until one changes.
-    slots: Vec<Option<Box<FrozenSlot>>>,
+    /// The slots by group. A group is empty until one of its slots changes, so that a small database needs little memory.
+    groups: Vec<Vec<Option<Box<FrozenSlot>>>>,
     /// What its items take in memory, by the state's own count.
     bytes: u64,
     /// Bytes that may still be copied before the snapshot's next step. None once they did not suffice: the snapshot is then incomplete.
@@ -57,7 +57,7 @@ impl FrozenSlot {
 
 impl Frozen {
     pub(crate) const fn new(number: usize) -> Self {
-        Self { number, next: (0, 0), slots: Vec::new(), bytes: 0, copies_left: Some(u64::MAX) }
+        Self { number, next: (0, 0), groups: Vec::new(), bytes: 0, copies_left: Some(u64::MAX) }
     }
 
     /// Bytes that may still be copied. None if a key was not kept, so that the snapshot must be abandoned.
@@ -86,11 +86,11 @@ impl Frozen {
         if number < self.next.0 || self.copies_left.is_none() {
             return;
         }
-        if self.slots.is_empty() {
-            self.slots.resize_with(SLOTS, || None);
-        }
         let needed = position.filter(|at| *at < slot.len() && self.needs(number, *at));
-        let kept = self.slots[number].get_or_insert_with(|| {
+        self.groups.resize_with(SLOTS / GROUP_SLOTS, Vec::new);
+        let group = &mut self.groups[number / GROUP_SLOTS];
+        group.resize_with(GROUP_SLOTS, || None);
+        let kept = group[number % GROUP_SLOTS].get_or_insert_with(|| {
             Box::new(FrozenSlot {
                 count: slot.len(),
                 deleted_at: slot.deleted_at,
@@ -129,13 +129,15 @@ impl Frozen {
     ) -> Range<usize> {
         let written = self.next.0..slot;
         self.next = (slot, item);
-        let passed = self.slots.get_mut(written.clone()).unwrap_or_default();
-        for kept in passed.iter_mut().filter_map(Option::take) {
+        for number in written.clone() {
+            let Some(kept) = entry(&mut self.groups, number).and_then(Option::take) else {
+                continue;
+            };
             self.bytes -=
                 kept.items.values().map(|item| Item::as_ref(item).used_bytes()).sum::<u64>();
             kept.bury(grave);
         }
-        if let Some(Some(kept)) = self.slots.get_mut(slot) {
+        if let Some(Some(kept)) = entry(&mut self.groups, slot) {
             while let Some(kept) = kept.items.first_entry().filter(|kept| *kept.key() < item) {
                 let kept = *kept.remove();
                 self.bytes -= kept.as_ref().used_bytes();
@@ -150,18 +152,27 @@ impl Frozen {
 
     /// Nothing of it is needed any more.
     pub(crate) fn bury(self, grave: &mut Grave) {
-        self.slots.into_iter().flatten().for_each(|kept| kept.bury(grave));
+        self.groups.into_iter().flatten().flatten().for_each(|kept| kept.bury(grave));
     }
 
     /// Count of items and last deletion, if the slot has changed.
     pub(crate) fn slot(&self, number: usize) -> Option<(usize, u64)> {
-        self.slots.get(number)?.as_ref().map(|kept| (kept.count, kept.deleted_at))
+        self.kept(number).map(|kept| (kept.count, kept.deleted_at))
     }
 
     /// An item, if it has changed.
     pub(crate) fn item(&self, slot: usize, position: usize) -> Option<&Item> {
-        self.slots.get(slot)?.as_ref()?.items.get(&position).map(|item| &**item)
+        self.kept(slot)?.items.get(&position).map(|item| &**item)
     }
+
+    fn kept(&self, number: usize) -> Option<&FrozenSlot> {
+        self.groups.get(number / GROUP_SLOTS)?.get(number % GROUP_SLOTS)?.as_deref()
+    }
+}
+
+/// The entry of a slot, if a slot of its group has changed.
+fn entry<T>(groups: &mut [Vec<T>], number: usize) -> Option<&mut T> {
+    groups.get_mut(number / GROUP_SLOTS)?.get_mut(number % GROUP_SLOTS)
 }
 
 /// So many entries of a value are written. Lists and streams change at their ends: little of them is there twice.

@@ -1,12 +1,15 @@
 //! Databases beyond the first 16, and the setting `databases`.
 
+use steadfast_core::entry::Watched;
 use steadfast_core::machine::StateMachine;
 use steadfast_core::stamp::UnixMillis;
 
+use crate::allocations::peak_of;
 use crate::eviction::make_room;
 use crate::world::{World, words};
 
 const OUT_OF_RANGE: &str = "DB index is out of range";
+const MIB: u64 = 1 << 20;
 
 fn say_in(world: &mut World, db: u16, line: &str) -> String {
     world.run(db, &[words(line)]).words().join(" ")
@@ -141,4 +144,126 @@ fn a_snapshot_covers_high_databases() {
         say_in(&mut world.restored(100), 600, "RPUSH queue x"),
         say_in(&mut world, 600, "RPUSH queue x")
     );
+}
+
+/// A state with 1024 databases, whose smallest node has room for 8 MiB of data. A request may take 16 MiB more.
+fn small_world() -> World {
+    let mut world = world_with(1024);
+    assert_eq!(world.say(&format!("CONFIG SET room-bytes {}", 8 * MIB)), "Ok");
+    world
+}
+
+/// A command that names 100 keys of this database, each followed by `value`.
+fn on_keys(command: &str, db: u16, value: &str) -> String {
+    let keys: Vec<String> = (0..100).map(|key| format!(" {db}:{key}{value}")).collect();
+    format!("{command}{}", keys.concat())
+}
+
+/// Slot tables count against the data limit, but not as used memory. Deleting the keys releases the charge.
+#[test]
+fn slot_tables_are_limited() {
+    let mut world = small_world();
+    let empty = world.machine.stored_bytes();
+    let ((), peak) = peak_of(|| {
+        for db in 16..100 {
+            say_in(&mut world, db, &on_keys("MSET", db, " v"));
+        }
+    });
+    assert!(peak < 12 * MIB, "{peak}");
+    assert!(world.say("SET k v").starts_with("-OOM"));
+    assert!(world.machine.used_bytes() < MIB);
+    assert_eq!(world.restored(100).machine.stored_bytes(), world.machine.stored_bytes());
+    assert_eq!(say_in(&mut world, 16, "FLUSHDB"), "Ok");
+    for db in 17..100 {
+        say_in(&mut world, db, &on_keys("DEL", db, ""));
+    }
+    assert_eq!(world.machine.stored_bytes(), empty);
+    assert_eq!(world.say("SET k v"), "Ok");
+    assert_eq!(world.machine.stored_bytes(), empty + world.machine.used_bytes());
+}
+
+/// Slot tables are freed however the keys go, and the charge is always that of a restored replica.
+#[test]
+fn slot_tables_are_freed_with_their_keys() {
+    let ways: [fn(&mut World, u16); 5] = [
+        |world, db| {
+            say_in(world, db, &on_keys("MSET", db, " v"));
+            say_in(world, db, &on_keys("DEL", db, ""));
+        },
+        |world, db| {
+            for key in 0..20 {
+                say_in(world, db, &format!("SET {key} v PX 10"));
+            }
+            world.now += 10;
+            world.say("PING");
+        },
+        |world, db| {
+            world.script(&format!("SELECT {db}; {}; !budget", on_keys("MSET", db, " v")));
+        },
+        |world, db| {
+            world.say(&on_keys("MSET kept v", db, " v"));
+            world.say(&on_keys("DEL", db, ""));
+            world.say(&format!("SWAPDB 0 {db}"));
+        },
+        |world, db| {
+            say_in(world, db, "MSET a v b v");
+            world.script(&format!("SELECT {db}; DEL a; SWAPDB 1 {db}; FLUSHALL; !budget"));
+        },
+    ];
+    for (number, way) in ways.into_iter().enumerate() {
+        let mut world = world_with(1024);
+        let ((), peak) = peak_of(|| (16..48).for_each(|db| way(&mut world, db)));
+        assert!(peak < 8 * MIB, "way {number}: {peak}");
+        let restored = &world.restored(100).machine;
+        assert_eq!(restored.stored_bytes(), world.machine.stored_bytes(), "way {number}");
+        assert_eq!(restored.digest(), world.machine.digest(), "way {number}");
+    }
+}
+
+/// A cache whose memory is full of slot tables keeps taking writes, keeps its lock, and evicts no more than it must.
+#[test]
+fn eviction_frees_slot_tables() {
+    let mut world = small_world();
+    world.say("CONFIG SET maxmemory-policy allkeys-random");
+    world.say("SET lock token NX EX 60");
+    for db in 16..32 {
+        assert_eq!(say_in(&mut world, db, &on_keys("MSET", db, " v")), "Ok");
+    }
+    make_room(&mut world);
+    let stored = world.machine.stored_bytes();
+    assert!((7 * MIB..=8 * MIB).contains(&stored), "{stored}");
+    assert_eq!(world.machine.key_count(0), 1);
+}
+
+/// WATCH on a missing key notices that the key was there, and ignores other keys, although the slot tables were freed.
+#[test]
+fn watch_outlives_slot_tables() {
+    for (key, expected) in [("watched", ":0"), ("other", ":1")] {
+        let mut world = world_with(1024);
+        let revision = world.machine.revision();
+        let watched = Watched { db: 700, present: false, revision, key: b"watched".to_vec() };
+        say_in(&mut world, 700, &format!("SET {key} v"));
+        say_in(&mut world, 700, &format!("DEL {key}"));
+        world.exec(&[watched], &[(0, words("SET ran 1"))]);
+        assert_eq!(world.say("DEL ran"), expected, "{key}");
+    }
+}
+
+/// A snapshot in progress keeps the keys and the deletions of slot tables that are freed.
+#[test]
+fn a_snapshot_outlives_slot_tables() {
+    let mut world = world_with(1024);
+    world.say(&on_keys("MSET", 0, " v"));
+    world.say(&on_keys("DEL", 0, ""));
+    say_in(&mut world, 300, &on_keys("MSET", 300, " v"));
+    let (digest, stored) = (world.machine.digest(), world.machine.stored_bytes());
+    world.machine.begin_snapshot();
+    world.say("SWAPDB 0 400");
+    say_in(&mut world, 300, &on_keys("DEL", 300, ""));
+    let mut bytes = Vec::new();
+    while let Some(step) = world.machine.step_snapshot(4096) {
+        bytes.extend(step.expect("the memory is sound").0);
+    }
+    let restored = StateMachine::restore(&mut bytes.chunks(100)).expect("it was just written");
+    assert_eq!((restored.digest(), restored.stored_bytes()), (digest, stored));
 }

@@ -469,7 +469,8 @@ pub(super) const TABLE: &[Directive] = &[
         "databases",
         Form::Number(1, i32::MAX as i64),
         "the number of databases; a value above 65536 means 65536. It never falls below the highest database that contains keys. An unused \
-         database costs nothing, and a used one up to 1.5 MB in addition to `maxmemory`",
+         database costs nothing, and a used one up to 3 MB in addition to `maxmemory`. From database 16 on, that counts against the data \
+         limit that follows from `memory-limit`",
         Effect::Shared,
     ),
     directive(
