@@ -272,10 +272,11 @@ class Workers:
 
 
 @pytest.mark.timeout(400)
-def test_celery_and_arq_run_every_job_once_during_a_failover(cluster, processes):
+def test_celery_and_arq_run_every_job_once_during_a_failover(processes, binary):
     """The producers and the workers of the queue "stable" are connected to followers and must see no error.
 
     The workers of the queue "failover" are connected to the leader. They find another node through a list of URLs or through Sentinel."""
+    cluster = Cluster(processes, binary, with_sentinel_ports=True)
     leader = cluster.leader()
     worker_node, producer_node = (node for node in cluster.nodes if node is not leader)
     leader_url, worker_url, producer_url = (f"redis://127.0.0.1:{node.port}/0" for node in (leader, worker_node, producer_node))

@@ -57,11 +57,11 @@ class RedisServer(Server):
 
 
 class Cluster:
-    """Three running nodes with Sentinel ports. `nodes[i]` has the node ID `i + 1`."""
+    """Three running nodes. `nodes[i]` has the node ID `i + 1`. With Sentinel ports, followers report the role of a replica."""
 
-    def __init__(self, processes, binary, flags=()):
+    def __init__(self, processes, binary, flags=(), with_sentinel_ports=False):
         members = ",".join(f"{node_id}=127.0.0.1:{free_port()}" for node_id in (1, 2, 3))
-        self.sentinel_ports = [free_port() for _ in range(3)]
+        self.sentinel_ports = [free_port() if with_sentinel_ports else 0 for _ in range(3)]  # 0 is the default: no port
         self.nodes = [
             Node(processes, binary, ["--node-id", node_id, "--cluster", members, "--sentinel-port", sentinel_port, *flags]).start()
             for node_id, sentinel_port in enumerate(self.sentinel_ports, start=1)
