@@ -60,6 +60,27 @@ fn a_pipeline_may_be_sent_before_any_reply_is_read() {
     run_pipeline(&mut node.client(), &["ECHO", &text], 2500, &Reply::bulk(text.as_bytes()));
 }
 
+/// Many clients write large values at the same time, to a single node and to a follower. Each waits for its turn.
+#[test]
+#[ignore = "writes 1.5 GB"]
+fn long_a_burst_of_large_writes_is_not_refused() {
+    let value = "v".repeat(2_500_000);
+    let burst = |node: &Node| {
+        thread::scope(|scope| {
+            for number in 0..50 {
+                let (mut client, value) = (node.client(), value.as_str());
+                let key = format!("large:{number}");
+                scope
+                    .spawn(move || run_pipeline(&mut client, &["SET", &key, value], 3, &Reply::Ok));
+            }
+        });
+    };
+    let dir = TempDir::new();
+    burst(&Node::start(dir.path(), &[]));
+    let cluster = Cluster::start(&[]);
+    burst(&cluster.nodes[(cluster.leader() + 1) % 3]);
+}
+
 #[test]
 #[ignore = "needs 4 GB of memory"]
 fn long_a_value_of_400_mb_is_replicated_with_the_default_settings() {

@@ -185,6 +185,18 @@ fn a_majority_corrects_wall_time_against_its_leader() {
     others.iter().for_each(|at| assert_right(&cluster.nodes[*at]));
 }
 
+#[test]
+fn three_nodes_follow_clocks_that_were_set_back_during_a_restart() {
+    let clocks = Clocks::new(&[2 * HOUR; 3]);
+    let mut cluster = Cluster::start_in(|at| clocks.environment(at), &[]);
+    cluster.nodes.iter().for_each(|node| assert!(is_shifted_by(&mut node.client(), 2 * HOUR)));
+    take_lock(&cluster.nodes[0]);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    (0..3).for_each(|at| clocks.set(at, 0));
+    cluster.nodes.iter_mut().for_each(Node::restart);
+    cluster.nodes.iter().for_each(wait_until_right);
+}
+
 /// Only the node with the wrong clock has the last write, so it must lead, and no node remembers log time.
 #[test]
 fn one_wrong_clock_does_not_end_locks_after_all_nodes_were_down() {

@@ -234,6 +234,27 @@ fn three_nodes_refuse_writes_while_a_required_replica_is_down() {
     cluster.assert_equal();
 }
 
+/// Entries that fill a stream node each are trimmed one by one, on every member, also after restarts from a snapshot and from the log.
+#[test]
+fn three_nodes_trim_by_entry_size() {
+    let mut cluster = Cluster::start(&[]);
+    let add = format!("XADD events MAXLEN ~ 4 * data {}", "x".repeat(10_000));
+    let add_on_each_node = |cluster: &Cluster, lengths: [&str; 3]| {
+        for (node, length) in cluster.nodes.iter().zip(lengths) {
+            let mut client = node.client();
+            assert!(!said(&mut client, &add).starts_with('-'));
+            assert_eq!(said(&mut client, "XLEN events"), length);
+        }
+    };
+    add_on_each_node(&cluster, ["1", "2", "3"]);
+    assert_eq!(said(&mut cluster.nodes[0].client(), "SAVE"), "OK");
+    for node in &mut cluster.nodes {
+        node.kill_and_restart_with(&[]);
+    }
+    add_on_each_node(&cluster, ["4"; 3]);
+    cluster.assert_equal();
+}
+
 /// Random additions of all sizes, deletions and trims leave the same nodes as in Redis.
 #[test]
 #[ignore = "needs a real Redis"]
