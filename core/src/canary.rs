@@ -53,6 +53,8 @@ pub enum Canary {
     StoppedScriptStays,
     /// A setting that all nodes share holds on the node alone that was told.
     SettingOfOneNode,
+    /// The settings that a starting node applies change only on that node.
+    StartValuesOfOneNode,
     /// Locks are evicted like all else.
     LocksEvicted,
     /// Keys that match `evict-protect-keys` are evicted like all others.
@@ -230,6 +232,10 @@ pub enum Canary {
     SnapshotLacksTokens,
     /// They lack the deletions that WATCH has to see.
     SnapshotLacksDeletions,
+    /// They lack the start records of the nodes.
+    SnapshotLacksStartRecords,
+    /// They lack the keys of databases above 15.
+    SnapshotLacksHighDatabases,
     /// What a broken stream has left of a snapshot is taken for the beginning of any, and the whole is not held against its checksum.
     AnyBeginningTaken,
 

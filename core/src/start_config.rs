@@ -7,6 +7,7 @@
 use alloc::vec::Vec;
 
 use crate::acl::{Part, Users};
+use crate::canary::{Canary, is_planted};
 use crate::machine::{Sink, StateMachine};
 use crate::settings::Settings;
 
@@ -49,7 +50,9 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) {
         let StartConfig { record, settings, users } = config;
-        if settings != *self.settings() {
+        let is_own = || self.gateway(node).is_some_and(|own| sink.wants(node, own.incarnation));
+        let is_ignored = is_planted(Canary::StartValuesOfOneNode) && !is_own();
+        if settings != *self.settings() && !is_ignored {
             self.keyspace.configure(settings);
         }
         for changed in users.changes_since(self.users()) {

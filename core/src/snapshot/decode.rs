@@ -58,6 +58,8 @@ fn is_incomplete() -> bool {
         || is_planted(Canary::SnapshotLacksParts)
         || is_planted(Canary::SnapshotLacksLevel)
         || is_planted(Canary::SnapshotLacksWaiters)
+        || is_planted(Canary::SnapshotLacksStartRecords)
+        || is_planted(Canary::SnapshotLacksHighDatabases)
 }
 
 /// Length and checksum of a section.

@@ -86,7 +86,8 @@ impl Encoding {
         }
         let libraries = machine.keyspace.libraries.iter();
         scripts.extend(libraries.map(|library| (15, Arc::clone(library.record()))));
-        let databases = machine.keyspace.databases.replicated();
+        let is_lost = |db: usize| is_planted(Canary::SnapshotLacksHighDatabases) && db > 15;
+        let databases = machine.keyspace.databases.replicated().filter(|(db, _)| !is_lost(*db));
         Self {
             front: front(machine),
             scripts: scripts.into_iter(),
@@ -275,7 +276,7 @@ fn front(machine: &StateMachine) -> Vec<u8> {
                 body.extend_from_slice(&gateway.joined);
             }
         });
-        if !gateway.start_record.is_empty() {
+        if !gateway.start_record.is_empty() && !is_planted(Canary::SnapshotLacksStartRecords) {
             section(&mut out, 19, |body| {
                 put(body, &[*node]);
                 body.extend_from_slice(&gateway.start_record);

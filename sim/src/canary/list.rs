@@ -5,7 +5,7 @@ use steadfast_core::canary::Canary;
 
 use super::{
     COVERAGE, Entry, Planted, TWINS, clients, clocks, copies, disk, fields, memory, messages,
-    queues, snapshots, streams,
+    queues, settings, snapshots, streams,
 };
 
 /// All planted bugs.
@@ -533,6 +533,9 @@ pub const ALL: &[Entry] = &[
     snapshots::LACKS_PARTS,
     snapshots::LACKS_SCRIPTS,
     snapshots::LACKS_DELETIONS,
+    settings::START_VALUES_OF_ONE_NODE,
+    settings::SNAPSHOT_LACKS_START_RECORDS,
+    settings::SNAPSHOT_LACKS_HIGH_DATABASES,
     snapshots::UNFROZEN,
     snapshots::LOSES_FLUSHED,
     snapshots::ANY_BEGINNING_TAKEN,

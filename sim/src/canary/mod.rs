@@ -14,6 +14,7 @@ mod list;
 mod memory;
 mod messages;
 mod queues;
+mod settings;
 mod snapshots;
 mod streams;
 

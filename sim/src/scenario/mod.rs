@@ -12,6 +12,7 @@ mod big_values;
 mod blocked_pop_failover;
 mod broken_transfers;
 mod calm;
+mod changing_settings;
 mod clinging_leader;
 mod clock_jump;
 mod copies;
@@ -97,6 +98,11 @@ pub const ALL: &[Scenario] = &[
         name: "all-commands",
         story: "the faults of the swarm, over commands of all kinds, drawn from the command table",
         plan: all_commands::plan,
+    },
+    Scenario {
+        name: "changing-settings",
+        story: "the faults of the swarm, over high databases and trimmed streams, while clients and restarts change their settings",
+        plan: changing_settings::plan,
     },
     Scenario {
         name: "fencing",

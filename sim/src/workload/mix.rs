@@ -84,7 +84,10 @@ impl Mix {
 
     /// Whether the model can follow the clients (`model/mod.rs`), or a state machine takes its place.
     pub fn is_followed(&self) -> bool {
-        !self.kinds.contains(&Kind::Drawn) && !self.kinds.contains(&Kind::Oversized)
+        !self
+            .kinds
+            .iter()
+            .any(|kind| matches!(kind, Kind::Drawn | Kind::Oversized | Kind::Settings))
     }
 
     /// How many bytes a value is made longer by.

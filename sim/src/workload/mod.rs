@@ -21,6 +21,7 @@ mod queues;
 mod random;
 pub mod registers;
 mod seekers;
+mod settings;
 pub mod storm;
 mod transactions;
 
@@ -107,6 +108,8 @@ pub enum Kind {
     Oversized,
     /// A cache that is always full: `cache.rs`.
     Cache,
+    /// High databases, stream trimming and the settings that they depend on: `settings.rs`.
+    Settings,
 }
 
 impl Kind {
@@ -266,6 +269,7 @@ impl Work {
             Kind::Drawn => self.use_all_commands().await,
             Kind::Oversized => self.send_oversized().await,
             Kind::Cache => self.use_cache().await,
+            Kind::Settings => self.use_settings().await,
             Kind::Seekers => self.look_for_the_leader().await,
             Kind::Fences => self.fence().await,
             Kind::Jobs => self.work_on_jobs().await,

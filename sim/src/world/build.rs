@@ -50,6 +50,8 @@ const REQUESTS: u64 = 1200;
 const READS_TO_PANIC: u32 = 50;
 /// How far ahead the clock of the planted bug of that kind is.
 const AHEAD_MS: i64 = 1000;
+/// The setting to which each start of a node gives another value, if the node states it.
+const CHANGING_SETTING: &str = "stream-node-max-entries";
 
 impl World<'_> {
     pub(super) fn new(plan: &Plan, notebook: &Notebook, planted: Option<Planted>) -> Self {
@@ -220,7 +222,21 @@ fn shared_settings(head: &Head) -> BTreeMap<&'static str, String> {
         ("maxmemory-policy", policy.to_owned()),
         ("evict-protect-keys", protected),
     ];
-    if head.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() }
+    let mut shared = if head.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() };
+    if head.mix.kinds.contains(&Kind::Settings) {
+        shared.extend([("databases", "1024".to_owned()), (CHANGING_SETTING, "1".to_owned())]);
+    }
+    shared
+}
+
+/// The settings of a node at its start with this number.
+fn config_at_start(config: &Config, start: u64, is_next_release: bool) -> Config {
+    let level = SEMANTICS_LEVEL + u32::from(is_next_release);
+    let mut config = Config { level, ..config.clone() };
+    if let Some(value) = config.shared.get_mut(CHANGING_SETTING) {
+        *value = (1 + start % 4).to_string();
+    }
+    config
 }
 
 /// A node's clock, with its planted bug.
@@ -300,8 +316,7 @@ fn add_node(
             rdb_directory: None,
             questions: None,
         };
-        let level = SEMANTICS_LEVEL + u32::from(next_release.get());
-        let config = Config { level, ..host.config.clone() };
+        let config = config_at_start(&host.config, start, next_release.get());
         let (switch, ended) = (Rc::clone(&switch), Rc::clone(&ended));
         let (mounted, trace) = (Rc::clone(&mounted), SharedTrace::clone(&notebook.trace));
         let (ring, rung) = oneshot::channel();
