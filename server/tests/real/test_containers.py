@@ -343,7 +343,8 @@ def test_rolling_upgrade_of_three_nodes_loses_no_write():
             incrementer.stop.set()
             running.result()
 
-    shell(f"docker exec {containers[0]} steadfast cluster status")  # fails if the cluster is unhealthy
+    status = f"docker exec {containers[0]} steadfast cluster status >&2 && echo healthy"
+    wait_until("the cluster is healthy", lambda: output_of(status) == "healthy")  # peers may still be reconnecting
     assert [inspect(".HostConfig.Memory", container) for container in containers] == [512 << 20] * 3
     count = int(shell("docker run --rm --network ai-launchpad_backend steadfast redis-cli -h redis get counter"))
     assert incrementer.acknowledged <= count <= incrementer.acknowledged + incrementer.unknown
