@@ -22,7 +22,7 @@ use steadfast_core::reply::Reply;
 use steadfast_core::stamp::UnixMillis;
 
 use crate::backpressure::Turn;
-use crate::budget::Account;
+use crate::budget::{Account, Verdict};
 use crate::dump::Dump;
 use crate::output_limit::OutputLimit;
 use crate::packed::PackedCommands;
@@ -180,6 +180,8 @@ pub(crate) struct Line {
     kept: VecDeque<u64>,
     /// Reads that could run wait for output to leave.
     paused: bool,
+    /// The ticket of a read whose reply did not fit in memory, and the size of that reply in bytes.
+    unfitted_reply: Option<(u64, usize)>,
     /// Its client had not authenticated when this was last looked at.
     stranger: bool,
     /// No further command is run until the line is empty (WATCH).
@@ -585,8 +587,17 @@ impl Line {
             mark::reached(Mark::OutputPaused);
             return false;
         }
-        let Some(reply) = run(read) else { return false };
+        let verdict = self.admit_head_read();
+        let Some(Place::Read(read)) = self.places.front() else { return false };
+        let reply = match verdict {
+            Verdict::Granted => run(read),
+            Verdict::Refused => Some(Reply::Error(refusal::NO_MEMORY_FOR_REPLY)),
+            Verdict::Wait => None,
+        };
+        self.paused |= verdict == Verdict::Wait;
+        let Some(reply) = reply else { return false };
         let (protocol, read_bytes) = (read.protocol, read.memory_bytes());
+
         if !self.append_read(protocol, &reply) {
             self.paused = true;
             return false;

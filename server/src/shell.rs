@@ -418,6 +418,7 @@ impl<C: Clock> Shell<C> {
         let (mut wait_for, mut ran, mut dumps) = (None, Vec::new(), false);
         let (mut kept, mut watches, mut script_clock) = (Vec::new(), false, None);
         let mut line = client.line.borrow_mut();
+        let first_ticket = line.head_read_ticket();
         while line.run_head(applied, |read| {
             let argv = read.command.first();
             let first = read.tick.map(|tick| tick.clock.max(self.machine.last_stamp().time));
@@ -455,7 +456,7 @@ impl<C: Clock> Shell<C> {
                 }
             }
         }) {}
-        line.wake();
+        line.wake_after_reads(first_ticket);
         drop(line);
         ran.iter().for_each(|read| self.note_late(client, read));
         kept.iter().for_each(|command| self.remember_read(client, &command.first()));

@@ -16,6 +16,15 @@ impl Line {
         self.heads_with_read().then_some(self.first)
     }
 
+    /// Wakes the connection after reads have run, unless the read `first_ticket` is still at the head and waits for memory. The budget
+    /// wakes the connection then, and waking it here would make it spin.
+    pub(crate) fn wake_after_reads(&mut self, first_ticket: Option<u64>) {
+        let is_unchanged = first_ticket == Some(self.first);
+        if !(is_unchanged && self.unfitted_reply.is_some() && self.account.is_waiting()) {
+            self.wake();
+        }
+    }
+
     /// Hands the read at the head of the queue to `batch` with its ticket. Its reply then comes from the log.
     pub(crate) fn batch_head_read(&mut self, batch: impl FnOnce(u64, &WaitingRead)) {
         let Some(place) = self.places.front_mut() else { return };

@@ -66,11 +66,31 @@ impl Line {
             encode(reply, protocol, &mut self.output);
             return true;
         }
-        let may_fit = bytes <= self.account.budget().attainable();
-        if may_fit && self.account.wait(Need::Output(self.missing(bytes))) == Verdict::Wait {
-            return false;
+        !self.wait_for_output(bytes)
+            && self.append(protocol, &Reply::Error(refusal::NO_MEMORY_FOR_REPLY))
+    }
+
+    /// Decides whether the read at the head of the queue may run. If its reply has not fitted before, it runs again only once that much
+    /// memory is free: running a large read on every wake-up would keep the node from freeing the memory.
+    #[inline]
+    pub(super) fn admit_head_read(&mut self) -> Verdict {
+        match self.unfitted_reply.take() {
+            Some((ticket, bytes))
+                if ticket == self.first && !self.account.fits_read(self.missing(bytes)) =>
+            {
+                if self.wait_for_output(bytes) { Verdict::Wait } else { Verdict::Refused }
+            }
+            _ => Verdict::Granted,
         }
-        self.append(protocol, &Reply::Error(refusal::NO_MEMORY_FOR_REPLY))
+    }
+
+    /// Makes the read at the head of the queue wait for `bytes` of output. Returns false if the node cannot provide them.
+    #[cold]
+    fn wait_for_output(&mut self, bytes: usize) -> bool {
+        let waits = bytes <= self.account.budget().attainable()
+            && self.account.wait(Need::Output(self.missing(bytes))) == Verdict::Wait;
+        self.unfitted_reply = waits.then_some((self.first, bytes));
+        waits
     }
 
     /// Appends a reply that cannot wait. Returns false if it does not fit.

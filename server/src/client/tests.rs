@@ -1,6 +1,7 @@
 //! The line of replies: in order, whatever is known when.
 
 use super::*;
+use crate::budget::Budget;
 
 fn read(word: &[u8]) -> Place {
     Place::Read(Box::new(WaitingRead {
@@ -280,4 +281,28 @@ fn what_is_told_beside_replies_is_bounded() {
     assert!(!line.overrun, "it has taken what it was told before");
     tell(&mut line);
     assert!(line.overrun && line.untaken);
+}
+
+#[test]
+fn a_read_that_waits_for_memory_runs_again_only_when_its_reply_fits() {
+    let budget = Budget::new(Some(16 << 20), 0);
+    let other = Account::new(&budget, 2, 0);
+    let mut line = Line { account: Rc::new(Account::new(&budget, 1, 0)), ..Line::default() };
+    let Place::Read(mut waiting) = read(b"DUMP") else { panic!("it is a read") };
+    waiting.index = Some(0);
+    line.stand(Place::Read(waiting));
+    let (value, runs) = (vec![0; 8 << 20], Cell::new(0));
+    let mut poll = || {
+        line.account.begin_poll();
+        line.run_head(0, |_| {
+            runs.set(runs.get() + 1);
+            Some(Reply::bulk(&value))
+        })
+    };
+    other.set_output(12 << 20);
+    assert_eq!([poll(), poll(), poll()], [false; 3]);
+    assert_eq!(runs.get(), 1);
+    other.set_output(0);
+    assert!(poll());
+    assert_eq!(runs.get(), 2);
 }
