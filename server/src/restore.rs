@@ -120,7 +120,8 @@ impl<C: Clock> Shell<C> {
             Err(error) if error.is_of_later_release() => return Err(later(&error)),
             Err(error) => {
                 return Err(format!(
-                    "the snapshot of index {index} can't be read: {error}. The log and the other nodes are untouched; \
+                    "the snapshot of index {index} could not be loaded: {error}. Nothing was changed. Start this node again: the start \
+                     verifies the file, and if it is damaged a member fetches the data from the other nodes. If this error repeats, \
                      restore this data directory from a backup, or replace this node by a new one (steadfast cluster replace). \
                      A single node without a backup keeps what is still readable with: {}",
                     steadfast_replication::storage::salvage_command(&self.config.dir)

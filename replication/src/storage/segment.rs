@@ -574,7 +574,7 @@ impl<D: Disk> LogStore<D> {
     pub(super) fn snapshot_unreadable(&mut self, index: u64, error: &StoreError) {
         mark::reached(Mark::SnapshotUnreadable);
         tracing::error!(
-            "a snapshot can't be sent to a node that needs it, and is taken anew: {error}. Nothing is lost"
+            "the newest snapshot cannot be read: {error}. If this node has loaded its state, it writes a new snapshot"
         );
         self.unreadable = Some(index);
     }

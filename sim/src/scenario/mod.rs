@@ -265,6 +265,11 @@ pub const ALL: &[Scenario] = &[
         plan: spoilt::snapshot_rots,
     },
     Scenario {
+        name: "rot-during-start",
+        story: "a member's snapshot is damaged while the member starts from it",
+        plan: spoilt::snapshot_rots_during_start,
+    },
+    Scenario {
         name: "copied-back",
         story: "a node's directory is replaced by a copy of it when the two others need it most",
         plan: spoilt::is_copied_back,

@@ -87,6 +87,22 @@ pub(super) fn snapshot_rots(seed: u64) -> Plan {
     sketch.plan()
 }
 
+/// A node restarts several times, and each time its snapshot is damaged a few milliseconds into the start. Some of the damage falls
+/// between the verification of the file and its loading.
+pub(super) fn snapshot_rots_during_start(seed: u64) -> Plan {
+    const AWAY_MS: u64 = 50;
+    let (mut sketch, spoilt) = beginning(seed, "rot-during-start");
+    let node = Target::Node(spoilt);
+    sketch.head.snapshot_log_bytes = 8 << 10;
+    for at in (FORMED_MS + 1000..HEAL_MS - 1000).step_by(1000) {
+        let killed = sketch.add(When::At(at), AWAY_MS, Fault::Kill { node });
+        let rot = sketch.draws.pick(&[Rot::BitFlip, Rot::BadSectors, Rot::ZeroedSector]);
+        let after_ms = AWAY_MS + sketch.draws.below(20);
+        sketch.after(killed, after_ms, 0, Fault::Rot { node, rot, files: Files::Snapshots });
+    }
+    sketch.plan()
+}
+
 /// What a minority holds rots again and again, in its log and in its snapshots, and is found when it starts again. Meanwhile the others are
 /// killed, cut off and paused, so that now one and now the other leads, and what one of them has confirmed is all that there is.
 pub(super) fn minority_rots(seed: u64) -> Plan {

@@ -10,8 +10,13 @@ const ENDS_WITHIN: Duration = Duration::from_secs(1);
 const SAID_OF_ERRORS: [&str; 2] = ["cannot use the data directory", IS_FULL];
 /// What is said of one that has rotted: what is read is wrong, or can't be read; or the last that was written is, which is no other than
 /// what a loss of power leaves, and then a leader knows that it was there.
-const SAID_OF_ROT: [&str; 3] =
-    ["is damaged at byte", "cannot use the data directory: read", LOST_WHAT_IT_PROMISED];
+const SAID_OF_ROT: [&str; 4] = [
+    "is damaged at byte",
+    "cannot use the data directory: read",
+    LOST_WHAT_IT_PROMISED,
+    // The snapshot was damaged after the start had verified it. The next start finds the damage.
+    "Start this node again: the start verifies the file",
+];
 /// What is said of one that was put back or exchanged: by the node itself, by its peers, by a leader.
 const SAID_OF_COPIES: [&str; 3] =
     ["this data directory is a copy", "its disk went back in time", LOST_WHAT_IT_PROMISED];
