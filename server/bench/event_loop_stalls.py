@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the longest event loop iteration during UNLINK, expiry, FLUSHALL and BGSAVE of very large data.
+"""Measures the longest event loop iteration during UNLINK, expiry, FLUSHALL and a snapshot (BGREWRITEAOF) of very large data.
 
 A second connection sends PING continuously. The CPU time of the event loop thread across two PINGs is an upper bound for the longest
 iteration, even on a busy machine. Prints the maximum of each round in milliseconds, starting with an idle node. Asserts nothing about
@@ -73,12 +73,12 @@ def main():
                     results.append(longest_iteration_ms(node, client, *command))
                     wait_until("the key is deleted", lambda: client.call("EXISTS", "large") == ":0")
                 report(f"{name} of a {kind}", results)
-        by_command = {"BGSAVE": [], "FLUSHALL": []}
+        by_command = {"BGREWRITEAOF": [], "FLUSHALL": []}
         for _ in range(options.rounds):
             fill(client, options.elements, "MSET", "key:{0} value")
             for command, results in by_command.items():
                 results.append(longest_iteration_ms(node, client, command))
-                wait_until("the snapshot is complete", lambda: client.info("rdb_bgsave_in_progress") == "0")
+                wait_until("the snapshot is complete", lambda: client.info("aof_rewrite_in_progress") == "0")
         for command, results in by_command.items():
             report(f"{command} of keys", results)
 

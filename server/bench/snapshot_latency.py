@@ -55,12 +55,15 @@ class Snapshotter(MemorySampler):
     def __init__(self, servers):
         super().__init__(servers)
         self.clients, self.count = [Client(server.port) for server in servers], 0
+        # On a node, BGSAVE would also convert the snapshot into an RDB file.
+        is_redis = isinstance(servers[0], RedisServer)
+        self.command, self.field = ("BGSAVE", "rdb_bgsave_in_progress") if is_redis else ("BGREWRITEAOF", "aof_rewrite_in_progress")
 
     def step(self):
         client = self.clients[self.count % len(self.clients)]
-        client.call("BGSAVE")
+        client.call(self.command)
         self.count += 1
-        while "rdb_bgsave_in_progress:1" in client.call("INFO", "persistence"):
+        while f"{self.field}:1" in client.call("INFO", "persistence"):
             super().step()
 
 
