@@ -502,7 +502,7 @@ pub(crate) fn say_hello(
         (text("version"), text(crate::info::REDIS_VERSION)),
         (text("proto"), Reply::Int(if protocol == Protocol::Resp3 { 3 } else { 2 })),
         (text("id"), Reply::Int(session.id as i64)),
-        (text("mode"), text(node.config().mode.name())),
+        (text("mode"), text(node.config().mode.name(session.ends.at_sentinel))),
         (text("role"), text(if node.is_replica() { "replica" } else { "master" })),
         (text("modules"), Reply::Array(Vec::new())),
     ]))

@@ -69,9 +69,13 @@ impl ServerMode {
         }
     }
 
-    /// The mode that INFO and HELLO report.
-    pub const fn name(&self) -> &'static str {
-        if self.cluster_enabled { "cluster" } else { "standalone" }
+    /// The mode that INFO and HELLO report to a client, which may be connected to the Sentinel port.
+    pub const fn name(&self, at_sentinel: bool) -> &'static str {
+        match (at_sentinel, self.cluster_enabled) {
+            (true, _) => "sentinel",
+            (false, true) => "cluster",
+            (false, false) => "standalone",
+        }
     }
 }
 

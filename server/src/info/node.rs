@@ -20,7 +20,8 @@ pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
     out.put("redis_git_dirty", 0);
     out.put("redis_build_id", format!("steadfast-{}", env!("CARGO_PKG_VERSION")));
     out.put("steadfast_version", env!("CARGO_PKG_VERSION"));
-    out.put("redis_mode", config.mode.name());
+    let at_sentinel = asked.session.is_some_and(|session| session.ends.at_sentinel);
+    out.put("redis_mode", config.mode.name(at_sentinel));
     let known = Some(&usage.system).filter(|system| !system.is_empty());
     out.put("os", known.map_or(std::env::consts::OS, |system| system));
     out.put("arch_bits", usize::BITS);

@@ -139,6 +139,21 @@ fn redis_rs_finds_a_replica() {
     });
 }
 
+/// StackExchange.Redis uses a server as a sentinel only if INFO names that mode.
+#[test]
+fn only_the_sentinel_port_reports_the_sentinel_mode() {
+    let (dir, port) = (TempDir::new(), free_port());
+    let node = Node::start(dir.path(), &["--sentinel-port", &port.to_string()]);
+    let plain = node.client();
+    let sentinel = wait_for("the Sentinel port is open", || Client::connect(port).ok());
+    for (mut client, mode) in [(plain, "standalone"), (sentinel, "sentinel")] {
+        let info = said(&mut client, &["INFO", "server"]);
+        assert!(info.contains(&format!("redis_mode:{mode}\r\n")), "{info}");
+        let hello = said(&mut client, &["HELLO"]);
+        assert!(hello.contains(&format!(" mode {mode} ")), "{hello}");
+    }
+}
+
 /// Slots and their keys.
 #[test]
 fn slots_and_keys() {
