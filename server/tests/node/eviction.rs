@@ -129,3 +129,26 @@ fn all_nodes_have_room() {
         assert!(figure(node, "used_memory") <= (4 << 20) + (4 << 20) / 16);
     }
 }
+
+/// A short command that needs twice the memory of a node is in the log. Every node refuses it, also when it replays the log.
+#[test]
+fn an_oversized_command_does_not_prevent_a_restart() {
+    let flags =
+        ["--memory-limit", "256mb", "--maxmemory", "256mb", "--maxmemory-policy", "allkeys-lru"];
+    let (dir, mut cluster) = (TempDir::new(), Cluster::start(&flags));
+    for nodes in [&mut [Node::start(dir.path(), &flags)][..], &mut cluster.nodes] {
+        let mut client = nodes[0].client();
+        assert_eq!(said(&mut client, "RPUSH queue before"), "1");
+        let refusal = client.refused(&["SETBIT", "seen", "4000000000", "1"]);
+        assert!(refusal.starts_with("OOM") && refusal.contains("not applied"), "{refusal}");
+        assert_eq!(said(&mut client, "RPUSH queue after"), "2");
+        nodes.iter_mut().for_each(Node::kill);
+        nodes.iter_mut().for_each(Node::restart);
+        for node in &*nodes {
+            let mut client = node.client();
+            assert_eq!(said(&mut client, "EXISTS seen"), "0");
+            assert_eq!(said(&mut client, "LRANGE queue 0 -1"), "[before after]");
+        }
+    }
+    cluster.assert_equal();
+}
