@@ -1,5 +1,6 @@
 """Lua scripts that could block a node, exhaust its memory, or give replicas different data. See also test_memory_limit.py."""
 
+import contextlib
 import random
 
 import pytest
@@ -69,6 +70,16 @@ def test_reply_of_a_script_counts_against_the_memory_budget(start_node):
         connect(node).eval("redis.call('SET', 'started', 1) local tree = {} for _ = 1, 23 do tree = {tree, tree} end return tree", 0)
     assert peak_resident_bytes(node.process.pid) < limit_bytes
     assert connect(node).exists("started") == 0
+
+
+@pytest.mark.full
+def test_reply_of_shared_tables_takes_bounded_memory_without_a_limit(start_node):
+    """The reply has six million arrays. The node may send it or refuse it."""
+    node = start_node()
+    with contextlib.suppress(redis.ResponseError):
+        connect(node).eval("local t = {} for _ = 1, 19 do t = {t, t} end return {t, t, t, t, t, t}", 0)
+    assert peak_resident_bytes(node.process.pid) < 400 << 20
+    assert connect(node).set("key", "value")
 
 
 def test_similar_long_strings_cost_no_more_than_different_ones(node):
