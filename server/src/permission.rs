@@ -74,24 +74,35 @@ impl Credential {
     }
 }
 
-/// A user and a credential that a connection had when it started something that outlasts its next `AUTH`.
+/// The login under which a connection ran a command whose effect outlasts its next `AUTH`.
 #[derive(Debug)]
 pub(crate) struct PastLogin {
     user: UserName,
     credential: Credential,
+    command: &'static [&'static [u8]],
+    /// The log time at which the command ran.
+    ran_at: UnixMillis,
 }
 
 impl PastLogin {
-    /// The login that `session` has now.
-    pub(crate) fn of(session: &Session) -> Self {
-        Self { user: session.user.clone(), credential: session.credential }
+    /// The login under which `session` runs `command` at log time `now`.
+    pub(crate) fn of(
+        session: &Session,
+        command: &'static [&'static [u8]],
+        now: UnixMillis,
+    ) -> Self {
+        Self { user: session.user.clone(), credential: session.credential, command, ran_at: now }
     }
 
-    /// Whether the login would have failed after a change to the user `name` at log time `changed`. `now` is `None` for a deleted user.
+    /// Whether the login or the command would have failed if the node had already applied a change to the user `name` at log time
+    /// `changed`. `now` is `None` for a deleted user. A later change does not end the command's effect, as in Redis.
     fn was_revoked(&self, name: &[u8], now: Option<&User>, changed: UnixMillis) -> bool {
+        let permits = |user: &User| {
+            find(self.command).is_ok_and(|found| user.check(&found.asked(self.command)).is_ok())
+        };
         self.user.as_deref().unwrap_or(DEFAULT) == name
-            && changed < self.credential.time
-            && now.is_none_or(|user| self.credential.was_revoked(user, changed))
+            && changed < self.ran_at
+            && now.is_none_or(|user| self.credential.was_revoked(user, changed) || !permits(user))
     }
 }
 
@@ -380,7 +391,7 @@ impl<C: Clock> Shell<C> {
         }
     }
 
-    /// Closes the connections that began `MONITOR` or tracking under a login that a change to the user `name` has overtaken.
+    /// Closes the connections that began `MONITOR` or tracking although an earlier change to the user `name` forbids it.
     fn drop_revoked_observers(&self, name: &[u8], now: Option<&User>, changed: UnixMillis) {
         for client in self.clients.values() {
             let session = client.session.borrow();

@@ -99,6 +99,7 @@ fn getredir(session: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalO
 }
 
 fn tracking(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+    const TRACKING_ON: &[&[u8]] = &[b"CLIENT", b"TRACKING", b"ON"];
     let old = session.tracking.as_deref();
     let new = asked(node, argv.get(3..).unwrap_or_default()).and_then(|asked| {
         match argv.get(2).map(|word| word.to_ascii_uppercase()).as_deref() {
@@ -109,7 +110,10 @@ fn tracking(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> 
     });
     new.map(|new| {
         let old = std::mem::replace(&mut session.tracking, new.map(Box::new));
-        session.tracking_login = session.tracking.is_some().then(|| PastLogin::of(session));
+        session.tracking_login = session
+            .tracking
+            .is_some()
+            .then(|| PastLogin::of(session, TRACKING_ON, node.log_time()));
         node.tracking_mut().set(session.id, old.as_deref(), session.tracking.as_deref());
         Reply::Ok
     })

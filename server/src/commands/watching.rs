@@ -178,8 +178,9 @@ fn latency_reset(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> L
 
 /// Said again it is answered again, where Redis says nothing.
 fn monitor(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+    const MONITOR: &[&[u8]] = &[b"MONITOR"];
     session.monitors = true;
-    session.monitor_login = Some(PastLogin::of(session));
+    session.monitor_login = Some(PastLogin::of(session, MONITOR, node.log_time()));
     node.monitor(session, true);
     LocalOutcome::Reply(Reply::Ok)
 }

@@ -83,14 +83,7 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
     let mut admin = log_in(&cluster.nodes[0], "old");
     run(&mut admin, "SET key confidential");
     assert_logins(&cluster.nodes, &["old"], &[]);
-    cluster.nodes[2].pause();
-    // More than a socket holds, so the paused node has not received the revocation when the other nodes are paused.
-    let value = "v".repeat(1 << 20);
-    (0..16).for_each(|_| run(&mut admin, &format!("SET filler {value}")));
-    run(&mut admin, "CONFIG SET requirepass new");
-    run(&mut admin, &format!("SET filler {value}"));
-    cluster.nodes[..2].iter().for_each(Node::pause);
-    cluster.nodes[2].signal("CONT");
+    revoke_without_third_node(&cluster, &mut admin, "CONFIG SET requirepass new");
     let mut late = Client::connect(cluster.nodes[2].port).expect("it listens");
     run(&mut late, "AUTH old");
     late.send(&["SET", "forbidden", "1"]).expect("the node reads");
@@ -132,6 +125,45 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
     for (command, mut observer) in observers {
         assert!(!logs_in_as_weak(&mut observer), "still connected after {command}");
     }
+}
+
+/// A lagging node ends what a user began after losing the permission for it. What the user began before goes on, as in Redis.
+#[test]
+fn a_lagging_node_ends_a_monitor_that_began_without_permission() {
+    let cluster =
+        Cluster::start(&["--requirepass", "old", "--user", "weak", "on", ">w", "~*", "+set"]);
+    let mut admin = log_in(&cluster.nodes[0], "old");
+    run(&mut admin, "ACL SETUSER bob on >b ~* +@all");
+    let mut observers = ["MONITOR", "CLIENT TRACKING ON BCAST"].map(|command| {
+        let (mut early, late) =
+            (log_in(&cluster.nodes[2], "bob b"), log_in(&cluster.nodes[2], "bob b"));
+        run(&mut early, command);
+        (command, early, late)
+    });
+    // If the node catches up by a snapshot, it dates the revocation at the last entry that it applied.
+    run(&mut log_in(&cluster.nodes[2], "old"), "SET earlier 1");
+    revoke_without_third_node(&cluster, &mut admin, "ACL SETUSER bob -monitor -client|tracking");
+    for (command, _, late) in &mut observers {
+        run(late, command);
+    }
+    cluster.nodes[..2].iter().for_each(|node| node.signal("CONT"));
+    run(&mut log_in(&cluster.nodes[2], "old"), "SET later 1"); // the node has now applied the revocation
+    for (command, mut early, mut late) in observers {
+        assert!(logs_in_as_weak(&mut early), "closed after a permitted {command}");
+        assert!(!logs_in_as_weak(&mut late), "still connected after {command}");
+    }
+}
+
+/// Commits `revocation` while the third node is paused. Then pauses the other nodes and resumes the third, which cannot catch up.
+fn revoke_without_third_node(cluster: &Cluster, admin: &mut Client, revocation: &str) {
+    cluster.nodes[2].pause();
+    // More than a socket holds, so the paused node has not received the revocation when the other nodes are paused.
+    let filler = format!("SET filler {}", "v".repeat(1 << 20));
+    (0..16).for_each(|_| run(admin, &filler));
+    run(admin, revocation);
+    run(admin, &filler);
+    cluster.nodes[..2].iter().for_each(Node::pause);
+    cluster.nodes[2].signal("CONT");
 }
 
 /// Whether the connection is open and `AUTH` succeeds. Skips the lines that a monitor receives.
