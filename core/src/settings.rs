@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use crate::accesses::Noted;
 use crate::collections::NodeLimits;
+use crate::commands::args::keyword;
 use crate::error::{ReplyError, Result};
 use crate::events::{Class, Classes};
 use crate::eviction::{KeyPatterns, Order, Policy};
@@ -301,9 +302,9 @@ fn memory(text: &[u8]) -> core::result::Result<u64, String> {
 }
 
 fn yes_or_no(text: &[u8]) -> core::result::Result<u64, String> {
-    match text.to_ascii_lowercase().as_slice() {
-        b"yes" => Ok(1),
-        b"no" => Ok(0),
+    match keyword(text).as_slice() {
+        b"YES" => Ok(1),
+        b"NO" => Ok(0),
         _ => Err("argument must be 'yes' or 'no'".into()),
     }
 }

@@ -1,8 +1,6 @@
 //! Which commands an ACL rule may name: those of the core's table, those that gateways answer, and those of Redis that are not here. Files
 //! that were written for Redis name them (`-debug`), and what a rule says of them holds once they are here.
 
-use alloc::string::String;
-
 use crate::commands::{is_container, lookup};
 
 /// Commands without subcommands that are not in the core's table.
@@ -78,9 +76,4 @@ pub(super) fn named(name: &str) -> Option<Named> {
 pub(super) fn speaks_of(rule: &str, name: &str) -> bool {
     let head = name.get(..rule.len()).is_some_and(|head| head.eq_ignore_ascii_case(rule));
     head && (name.len() == rule.len() || name.as_bytes().get(rule.len()) == Some(&b'|'))
-}
-
-/// A word as a name, if it can be one.
-pub(super) fn lower(word: &[u8]) -> Option<String> {
-    core::str::from_utf8(word).ok().map(str::to_ascii_lowercase)
 }

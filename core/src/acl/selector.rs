@@ -6,9 +6,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::RuleError;
-use super::names::{Named, lower, named, speaks_of};
+use super::names::{Named, named, speaks_of};
 use super::uses::Uses;
 use crate::commands::Categories;
+use crate::commands::args::keyword;
 use crate::glob;
 
 /// `+get`, `-@dangerous` or `+select|0`.
@@ -53,6 +54,11 @@ pub(super) fn has_spaces(word: &[u8]) -> bool {
     word.iter().any(|byte| matches!(*byte, 0 | b' ' | 9..=13))
 }
 
+/// The name of a command or category in a rule. It may be of any length, so callers copy it only after they have found it valid.
+fn as_name(word: &[u8]) -> Result<&str, RuleError> {
+    core::str::from_utf8(word).map_err(|_| RuleError::Unknown)
+}
+
 impl Selector {
     /// One that allows nothing, or all channels where that is the default (`acl-pubsub-default`).
     pub(super) fn new(all_channels: bool) -> Self {
@@ -61,27 +67,27 @@ impl Selector {
 
     /// Follows a rule.
     pub(super) fn set(&mut self, rule: &[u8]) -> Result<(), RuleError> {
-        match (rule.to_ascii_lowercase().as_slice(), rule) {
-            (b"allkeys" | b"~*", _) => (self.all_keys, self.keys) = (true, Vec::new()),
-            (b"resetkeys", _) => (self.all_keys, self.keys) = (false, Vec::new()),
-            (b"allchannels" | b"&*", _) => {
+        match (keyword(rule).as_slice(), rule) {
+            (b"ALLKEYS" | b"~*", _) => (self.all_keys, self.keys) = (true, Vec::new()),
+            (b"RESETKEYS", _) => (self.all_keys, self.keys) = (false, Vec::new()),
+            (b"ALLCHANNELS" | b"&*", _) => {
                 (self.all_channels, self.channels) = (true, Vec::new());
             }
-            (b"resetchannels", _) => (self.all_channels, self.channels) = (false, Vec::new()),
-            (b"allcommands" | b"+@all", _) => (self.all_commands, self.rules) = (true, Vec::new()),
-            (b"nocommands" | b"-@all", _) => (self.all_commands, self.rules) = (false, Vec::new()),
+            (b"RESETCHANNELS", _) => (self.all_channels, self.channels) = (false, Vec::new()),
+            (b"ALLCOMMANDS" | b"+@ALL", _) => (self.all_commands, self.rules) = (true, Vec::new()),
+            (b"NOCOMMANDS" | b"-@ALL", _) => (self.all_commands, self.rules) = (false, Vec::new()),
             (_, [b'~' | b'%', ..]) => self.add_keys(rule)?,
             (_, [b'&', pattern @ ..]) => self.add_channels(pattern)?,
             (_, [sign @ (b'+' | b'-'), b'@', category @ ..]) => {
                 let found = Categories::named(category).ok_or(RuleError::Unknown)?;
-                let text = lower(&rule[1..]).ok_or(RuleError::Unknown)?;
+                let text = as_name(&rule[1..])?.to_ascii_lowercase();
                 self.add(Rule { allows: *sign == b'+', text, of: Of::Category(found) });
             }
             (_, [b'+', name @ ..]) => self.allow(name)?,
             (_, [b'-', name @ ..]) => {
-                let text = lower(name).ok_or(RuleError::Unknown)?;
-                named(&text).ok_or(RuleError::Unknown)?;
-                self.add(Rule { allows: false, text, of: Of::Command });
+                let name = as_name(name)?;
+                named(name).ok_or(RuleError::Unknown)?;
+                self.add(Rule { allows: false, text: name.to_ascii_lowercase(), of: Of::Command });
             }
             _ => return Err(RuleError::Syntax),
         }
@@ -90,17 +96,17 @@ impl Selector {
 
     /// `+command`, `+container|subcommand` or `+command|first-argument`.
     fn allow(&mut self, name: &[u8]) -> Result<(), RuleError> {
-        let text = lower(name).ok_or(RuleError::Unknown)?;
-        let of = match text.rsplit_once('|') {
-            None => named(&text).map(|_| Of::Command).ok_or(RuleError::Unknown)?,
+        let name = as_name(name)?;
+        let of = match name.rsplit_once('|') {
+            None => named(name).map(|_| Of::Command).ok_or(RuleError::Unknown)?,
             Some((command, argument)) => match named(command).ok_or(RuleError::Unknown)? {
                 Named::Subcommand => return Err(RuleError::ArgumentOfSubcommand),
                 _ if argument.is_empty() => return Err(RuleError::Syntax),
-                Named::Container => named(&text).map(|_| Of::Command).ok_or(RuleError::Unknown)?,
+                Named::Container => named(name).map(|_| Of::Command).ok_or(RuleError::Unknown)?,
                 Named::Plain => Of::FirstArgument,
             },
         };
-        self.add(Rule { allows: true, text, of });
+        self.add(Rule { allows: true, text: name.to_ascii_lowercase(), of });
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 
 use super::check::{Asked, Denied};
 use super::selector::Selector;
+use crate::commands::args::keyword;
 use crate::work::{self, FREE_PASSES};
 
 /// Limit on the passwords, selectors, patterns and command rules of one user. Adding a rule or checking a key visits all of them.
@@ -109,16 +110,16 @@ impl User {
     /// # Errors
     /// It can't be followed. A selector may be followed in part then: whoever asks throws the user away.
     pub fn set(&mut self, rule: &[u8], all_channels: bool) -> Result<(), RuleError> {
-        match (rule.to_ascii_lowercase().as_slice(), rule) {
-            (b"", _) => {}
-            (b"on", _) => self.is_on = true,
-            (b"off", _) => self.is_on = false,
-            (b"skip-sanitize-payload", _) => self.skips_sanitizing = true,
-            (b"sanitize-payload", _) => self.skips_sanitizing = false,
-            (b"nopass", _) => (self.needs_no_password, self.passwords) = (true, Vec::new()),
-            (b"resetpass", _) => (self.needs_no_password, self.passwords) = (false, Vec::new()),
-            (b"reset", _) => *self = Self::new(all_channels),
-            (b"clearselectors", _) => self.selectors.clear(),
+        match (keyword(rule).as_slice(), rule) {
+            (_, []) => {}
+            (b"ON", _) => self.is_on = true,
+            (b"OFF", _) => self.is_on = false,
+            (b"SKIP-SANITIZE-PAYLOAD", _) => self.skips_sanitizing = true,
+            (b"SANITIZE-PAYLOAD", _) => self.skips_sanitizing = false,
+            (b"NOPASS", _) => (self.needs_no_password, self.passwords) = (true, Vec::new()),
+            (b"RESETPASS", _) => (self.needs_no_password, self.passwords) = (false, Vec::new()),
+            (b"RESET", _) => *self = Self::new(all_channels),
+            (b"CLEARSELECTORS", _) => self.selectors.clear(),
             (_, [b'>' | b'#', ..]) => {
                 let hash = hash_in(rule)?;
                 if !self.passwords.contains(&hash) {

@@ -10,7 +10,7 @@ pub(super) const KEYWORD_BYTES_MAX: usize = 64;
 
 /// Returns an argument in upper case, for comparison with the names of options. A longer argument than any name is not copied, because
 /// the copy would not be charged to the request; the result is then empty.
-pub(super) fn keyword(word: &[u8]) -> Vec<u8> {
+pub(crate) fn keyword(word: &[u8]) -> Vec<u8> {
     if word.len() <= KEYWORD_BYTES_MAX { word.to_ascii_uppercase() } else { Vec::new() }
 }
 

@@ -8,6 +8,18 @@ use alloc::vec::Vec;
 pub use double::{parse_double, parse_double_loosely, print_double, printed_as_int};
 pub use extended::Extended;
 
+/// The suffixes of a memory value, each with its number of bytes.
+const MEMORY_UNITS: [(&str, u64); 8] = [
+    ("", 1),
+    ("b", 1),
+    ("k", 1000),
+    ("kb", 1 << 10),
+    ("m", 1_000_000),
+    ("mb", 1 << 20),
+    ("g", 1_000_000_000),
+    ("gb", 1 << 30),
+];
+
 /// A canonical decimal 64-bit integer, as Redis's `string2ll` takes it: no spaces, no plus sign, no leading zeroes.
 pub fn parse_int(bytes: &[u8]) -> Option<i64> {
     let (negative, digits) = match bytes {
@@ -36,16 +48,8 @@ pub fn parse_int(bytes: &[u8]) -> Option<i64> {
 pub fn parse_memory(bytes: &[u8]) -> Option<u64> {
     let split = bytes.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(bytes.len());
     let (digits, unit) = bytes.split_at(split);
-    let unit: u64 = match unit.to_ascii_lowercase().as_slice() {
-        b"" | b"b" => 1,
-        b"k" => 1000,
-        b"kb" => 1 << 10,
-        b"m" => 1_000_000,
-        b"mb" => 1 << 20,
-        b"g" => 1_000_000_000,
-        b"gb" => 1 << 30,
-        _ => return None,
-    };
+    let (_, unit) =
+        MEMORY_UNITS.into_iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(unit))?;
     let digits = digits.iter().map(|digit| u64::from(digit - b'0'));
     let number = digits.fold(0, |sum: u64, digit| sum.saturating_mul(10).saturating_add(digit));
     Some(number.saturating_mul(unit))

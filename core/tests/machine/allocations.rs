@@ -10,11 +10,13 @@ use std::cell::{Cell, RefCell};
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
+use steadfast_core::acl::User;
 use steadfast_core::commands::{CommandSpec, FAMILIES, resolve};
 use steadfast_core::entry::{Part, encode_entry, encode_parcel, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink};
 use steadfast_core::rdb;
 use steadfast_core::reply::Reply;
+use steadfast_core::settings::Settings;
 use steadfast_core::stamp::{Stamp, UnixMillis};
 use steadfast_generate::{Dice, extreme_call, large_data};
 
@@ -281,6 +283,21 @@ fn a_long_word_in_place_of_a_keyword_is_not_copied() {
         "ZUNION 1 k AGGREGATE @",
     ] {
         bench.check(&words(&line.replace('@', &long)), false).expect(line);
+    }
+}
+
+#[test]
+fn a_long_invalid_rule_or_setting_is_refused_without_a_copy() {
+    let long = "x".repeat(LONG_BYTES);
+    for form in ["*", "+*", "-*", "+@*", "+config|*", "#*", "(*)"] {
+        let (mut user, rule) = (User::new(false), form.replace('*', &long));
+        let (result, peak) = peak_of(|| user.set(rule.as_bytes(), false));
+        assert!(result.is_err() && peak < UNCHARGED_BYTES, "{form}: {result:?}, {peak} bytes");
+    }
+    for name in ["maxmemory", "maxmemory-policy", "evict-protect"] {
+        let mut settings = Settings::default();
+        let (result, peak) = peak_of(|| settings.set(name.as_bytes(), long.as_bytes()));
+        assert!(matches!(result, Some(Err(_))) && peak < UNCHARGED_BYTES, "{name}: {peak} bytes");
     }
 }
 
