@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use steadfast_sim::plan::Plan;
 use steadfast_sim::ports::heap::Tagged;
 use steadfast_sim::tool::marks::{self, Source};
+use steadfast_sim::tool::minimize::Limit;
 use steadfast_sim::tool::replay::{self, Show};
 use steadfast_sim::tool::run::{self, Sweep};
 use steadfast_sim::tool::runs::{Runs, Seeds, scenario_named, scenarios_named};
@@ -59,6 +60,9 @@ enum Action {
         /// How long to try, in seconds.
         #[arg(long, default_value_t = 60)]
         patience: u64,
+        /// Stop after about this many runs, however long they take.
+        #[arg(long, conflicts_with = "patience")]
+        max_runs: Option<u64>,
         /// Runs at once.
         #[arg(long, default_value_t = 2)]
         jobs: usize,
@@ -200,7 +204,10 @@ fn main() -> ExitCode {
             let show = show(json, trace);
             replay::read(&plan).and_then(|plan| replay::replay(&plan, planted.as_deref(), show))
         }
-        Action::Minimize { which, out, patience, jobs } => shrink(&which, &out, patience, jobs),
+        Action::Minimize { which, out, patience, max_runs, jobs } => {
+            let limit = max_runs.map_or(Limit::Time(Duration::from_secs(patience)), Limit::Runs);
+            shrink(&which, &out, limit, jobs)
+        }
         Action::View { which, out } => draw(&which, &out),
         Action::Canary { action: CanaryAction::List } => Ok(planted::list()),
         Action::Canary { action: CanaryAction::Run { name, jobs, .. } } => {
@@ -262,10 +269,10 @@ fn draw(which: &Which, out: &Path) -> Result<Exit, String> {
     Ok(replay::verdict(&report))
 }
 
-fn shrink(which: &Which, out: &Path, patience: u64, jobs: usize) -> Result<Exit, String> {
+fn shrink(which: &Which, out: &Path, limit: Limit, jobs: usize) -> Result<Exit, String> {
     let plan = which.plan()?;
     let setting = Setting { jobs, planted: which.planted.clone(), ..Setting::default() };
-    let small = minimize::minimize(&plan, &setting, Duration::from_secs(patience))?;
+    let small = minimize::minimize(&plan, &setting, limit)?;
     let cannot = |error: std::io::Error| format!("{}: {error}", out.display());
     std::fs::write(out, small.plan.to_text()).map_err(cannot)?;
     let outcome = &small.outcome;

@@ -19,6 +19,15 @@ pub struct Minimized {
     pub runs: u64,
 }
 
+/// When to stop looking for a smaller plan.
+#[derive(Debug, Clone, Copy)]
+pub enum Limit {
+    /// After about this time.
+    Time(Duration),
+    /// After about this many runs. The result then does not depend on the speed of the machine.
+    Runs(u64),
+}
+
 /// Steps that a client is taken to have made if its run does not say.
 const STEPS: u64 = 512;
 
@@ -29,22 +38,24 @@ struct Search<'a> {
     best: Plan,
     outcome: Outcome,
     runs: u64,
-    until: Instant,
+    began: Instant,
+    limit: Limit,
 }
 
-/// Minimizes a plan that fails, within about that time.
+/// Minimizes a plan that fails, until it cannot be made smaller or the limit is reached.
 ///
 /// # Errors
 /// It does not fail, or runs can't be started.
 #[allow(clippy::disallowed_methods)] // the person's own time, outside every simulation
-pub fn minimize(plan: &Plan, setting: &Setting, patience: Duration) -> Result<Minimized, String> {
+pub fn minimize(plan: &Plan, setting: &Setting, limit: Limit) -> Result<Minimized, String> {
     let mut search = Search {
         setting,
         signature: String::new(),
         best: plan.clone(),
         outcome: Outcome::default(),
         runs: 0,
-        until: Instant::now() + patience,
+        began: Instant::now(),
+        limit,
     };
     let first = search.first_of(vec![plan.clone()], |_| true)?.map(|(_, outcome)| outcome);
     let found = first.and_then(|outcome| Some((signature(&outcome)?, outcome)));
@@ -75,15 +86,18 @@ impl Search<'_> {
             self.shorter_faults()?;
             self.fewer_steps()?;
             self.without_blocks()?;
-            if self.best == before || self.is_late() {
+            if self.best == before || self.is_at_limit() {
                 return Ok(());
             }
         }
     }
 
     #[allow(clippy::disallowed_methods)] // as above
-    fn is_late(&self) -> bool {
-        Instant::now() >= self.until
+    fn is_at_limit(&self) -> bool {
+        match self.limit {
+            Limit::Time(time) => self.began.elapsed() >= time,
+            Limit::Runs(runs) => self.runs >= runs,
+        }
     }
 
     /// The first of these plans whose run is as wanted, with its outcome.
@@ -107,7 +121,7 @@ impl Search<'_> {
 
     /// Goes on with the first of these plans in which the same check finds something; answers whether there is one.
     fn accept(&mut self, plans: Vec<Plan>) -> Result<bool, String> {
-        if self.is_late() {
+        if self.is_at_limit() {
             return Ok(false);
         }
         let known_by = self.signature.clone();
@@ -129,7 +143,7 @@ impl Search<'_> {
             self.accept(vec![none])?;
         }
         let mut size = self.best.faults.len().div_ceil(2);
-        while size > 0 && !self.is_late() {
+        while size > 0 && !self.is_at_limit() {
             let count = self.best.faults.len();
             let without = |from: usize| {
                 let kept = self.best.faults.iter().enumerate();
@@ -252,7 +266,7 @@ impl Search<'_> {
         for client in self.clients() {
             let steps = self.steps_of(&client);
             let mut size = steps.div_ceil(2);
-            while size > 0 && !self.is_late() {
+            while size > 0 && !self.is_at_limit() {
                 for from in (1..=steps).step_by(size as usize) {
                     let block = (from, (from + size - 1).min(steps));
                     let ranges = self.best.head.skipped.get(&client);

@@ -44,7 +44,7 @@ fn a_failure_is_cut_down_and_drawn() {
     let path = |name: &str| folder.join(name).display().to_string();
     let (wrong, small, page) = (path("wrong.plan"), path("small.plan"), path("run.html"));
     fs::write(&wrong, wrong_plan().to_text()).expect("it can be written");
-    let cut = tool(&["minimize", &wrong, "--out", &small, "--patience", "8"]);
+    let cut = tool(&["minimize", &wrong, "--out", &small, "--max-runs", "3"]);
     assert_eq!(cut.status.code(), Some(1), "{}", text(&cut));
     let plan = Plan::read(Path::new(&small)).expect("it is a plan");
     assert!(plan.faults.is_empty(), "no fault has to do with it: {:?}", plan.faults);
