@@ -580,8 +580,8 @@ impl Line {
         applied: u64,
         run: impl FnOnce(&WaitingRead) -> Option<Reply<'m>>,
     ) -> bool {
-        let Some(Place::Read(read)) = self.places.front() else { return false };
-        if read.index.is_none_or(|index| index > applied) || self.overrun {
+        let index = self.head_read().and_then(|read| read.index);
+        if index.is_none_or(|index| index > applied) || self.overrun {
             return false;
         }
         if self.is_output_full() {
@@ -590,16 +590,15 @@ impl Line {
             return false;
         }
         let verdict = self.admit_head_read();
-        let Some(Place::Read(read)) = self.places.front() else { return false };
+        self.paused |= verdict == Verdict::Wait;
+        let Some(read) = self.head_read() else { return false };
         let reply = match verdict {
             Verdict::Granted => run(read),
             Verdict::Refused => Some(Reply::Error(refusal::NO_MEMORY_FOR_REPLY)),
             Verdict::Wait => None,
         };
-        self.paused |= verdict == Verdict::Wait;
         let Some(reply) = reply else { return false };
         let (protocol, read_bytes) = (read.protocol, read.memory_bytes());
-
         if !self.append_read(protocol, &reply) {
             self.paused = true;
             return false;

@@ -1,4 +1,5 @@
-//! Access to the reads in a client's reply queue, mainly for read-only scripts, which run while the queue is not borrowed.
+//! The reads that wait in a client's reply queue: searching them, accessing the one at the head, moving that one into a batch for the
+//! log, and waking the connection after reads have run.
 
 use super::{Line, Place, WaitingRead};
 
