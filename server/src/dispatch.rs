@@ -385,6 +385,7 @@ impl<C: Clock> Shell<C> {
                 let protocol = client.session.borrow().protocol;
                 self.reset_subscriber(client, protocol);
             }
+            LocalHandler::Plain(_) if facts.monitors && spec.name == "MONITOR" => {} // Redis sends no reply either
             LocalHandler::Plain(_) => match self.shared_part(&mut None, argv) {
                 Ok(None) => self.run_plain(client, spec, argv),
                 Ok(Some(shared)) => self.set_shared(client, facts.protocol, argv, shared),
@@ -584,6 +585,10 @@ impl<C: Clock> Shell<C> {
             let found = find(&argv).ok();
             if let Some(Err(refusal)) = found.map(|found| login.admit(self, found, &argv)) {
                 plan.calls.push(Planned::Refused(refusal));
+                continue;
+            }
+            if found.is_some_and(|found| found.name() == "MONITOR") {
+                plan.calls.push(Planned::Refused(refusal::MONITOR_IN_MULTI));
                 continue;
             }
             if !matches!(found, Some(Found::Local(_))) {

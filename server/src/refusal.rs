@@ -139,6 +139,9 @@ pub(crate) const SCRIPT_KILLED: ReplyError =
 /// WATCH between MULTI and EXEC.
 pub(crate) const WATCH_IN_MULTI: ReplyError =
     ReplyError::fixed("ERR WATCH inside MULTI is not allowed");
+/// MONITOR in a transaction, in Redis's words.
+pub(crate) const MONITOR_IN_MULTI: ReplyError =
+    ReplyError::fixed("ERR MONITOR isn't allowed for DENY BLOCKING client");
 /// A client that has said MONITOR.
 pub(crate) const ONLY_MONITORS: ReplyError =
     ReplyError::fixed("ERR Replica can't interact with the keyspace");

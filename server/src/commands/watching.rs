@@ -176,7 +176,6 @@ fn latency_reset(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> L
     LocalOutcome::Reply(int(count as u64))
 }
 
-/// Said again it is answered again, where Redis says nothing.
 fn monitor(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     const MONITOR: &[&[u8]] = &[b"MONITOR"];
     session.monitors = true;

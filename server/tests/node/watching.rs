@@ -3,7 +3,7 @@
 use steadfast_core::reply::Reply;
 
 use crate::handshake::{hold, show};
-use crate::harness::{Client, Node, TempDir, wait_for};
+use crate::harness::{Client, Node, TempDir, said, wait_for, words};
 use crate::reference::{Server, test_on_node_and_redis};
 
 /// What a client that monitors hears up to a PING of `marker`: without times and ports.
@@ -95,6 +95,19 @@ fn monitor_waits_for_its_turn(server: Server) {
         client.send_raw(b"SET k 1\r\nMONITOR\r\n").expect("it takes requests");
         for _ in 0..2 {
             assert_eq!(client.receive().expect("the connection holds"), Reply::Ok);
+        }
+    });
+}
+
+fn monitor_is_refused_in_a_transaction_and_answered_once(server: Server) {
+    server.run("", |connect| {
+        let mut client = connect();
+        hold(&mut client, &[("MULTI", "+OK"), ("MONITOR", "+QUEUED")]);
+        let reply = said(&mut client, "EXEC");
+        assert!(reply.contains("ERR MONITOR isn't allowed"), "{reply}");
+        client.send_raw(b"MONITOR\r\nMONITOR\r\nPING\r\n").expect("it takes requests");
+        for expected in ["OK", "PONG"] {
+            assert_eq!(words(&client.receive().expect("the connection holds")), expected);
         }
     });
 }
@@ -353,6 +366,7 @@ fn clients_have_flags_and_ages() {
 test_on_node_and_redis!(
     monitor,
     monitor_waits_for_its_turn,
+    monitor_is_refused_in_a_transaction_and_answered_once,
     monitors_end,
     slowlog,
     latency,
