@@ -17,6 +17,8 @@ const FIRST_FREQUENCY: u32 = 5;
 
 /// Uses that wait to be told to the others, at the most.
 const UNTOLD_MAX: usize = 512;
+/// The period in which a follower reports a key's reads once, until the first eviction: 2^9 half ticks, about 4 s.
+const FIRST_REPORT_PERIOD_LOG2: u32 = 9;
 
 /// What is noted of a key that is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -152,9 +154,9 @@ impl Accesses {
         self.last_evicted.set(Some(self.disuse(word)));
     }
 
-    /// A key was read, and got a new word by that. The others hear of it if it was half-way to being evicted, so twice at the most in the
-    /// time that it would take to be forgotten; or if its frequency has changed, which it does ever more seldom. They also hear of the
-    /// first read of a lock-like key, which may otherwise be evicted ahead of its turn.
+    /// A read on a follower changed the word of a key from `old` to `new`. Queues the key for the leader at its first read in each
+    /// reporting period, or under LFU if its frequency changed. The first read of a lock-like key is always queued, because that key may
+    /// otherwise be evicted ahead of its turn.
     pub(crate) fn note_read(
         &self,
         (old, new): (u32, u32),
@@ -162,15 +164,23 @@ impl Accesses {
         key: &[u8],
         is_lock_like: impl FnOnce() -> bool,
     ) {
-        let Some(last) = self.last_evicted.get() else { return };
         let is_news = match self.noted {
             Noted::Frequency { .. } => old & 255 != new & 255,
-            Noted::Time => self.disuse(old) >= last / 2 || !self.was_reused(old) && is_lock_like(),
+            Noted::Time => {
+                (old ^ new) >> self.report_period_log2() != 0
+                    || !self.was_reused(old) && is_lock_like()
+            }
         };
         let mut untold = self.untold.borrow_mut();
         if is_news && untold.len() < UNTOLD_MAX {
             untold.push((db as u16, key.into()));
         }
+    }
+
+    /// The reporting period in half ticks, as a power of two. It is at most a quarter of the idle time at which keys are evicted, so the
+    /// leader never takes a key that is read all the time for an idle one.
+    fn report_period_log2(&self) -> u32 {
+        self.last_evicted.get().map_or(FIRST_REPORT_PERIOD_LOG2, |idle| (idle / 4).max(2).ilog2())
     }
 
     /// What the others are to hear of.

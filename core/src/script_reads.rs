@@ -41,6 +41,7 @@ pub struct ScriptRead<'a> {
 
 /// The result of [`StateMachine::read_script`].
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // returned and matched at once, never stored
 pub enum ScriptReadOutcome {
     /// The script has run.
     Done(FinishedScript),

@@ -60,17 +60,26 @@ impl Sink for Nobody {
     fn passed(&mut self, _sequence: u64) {}
 }
 
-/// An entry of any bytes is applied or refused whole; its parcels hold whatever requests the bytes make.
+/// An entry of any bytes is applied or refused whole; its parcels hold whatever requests the bytes make. A request that arrives in parts
+/// can be checked only while its last part is applied: if it is malformed, the machine must refuse every later entry.
 pub fn entry_decode(input: &[u8]) {
     let mut machine = StateMachine::new();
     let mut surroundings = LuaSurroundings::new();
     let before = machine.digest();
-    if machine.apply(1, input, &mut surroundings, &mut Nobody).is_err() {
-        assert_eq!(machine.digest(), before, "a refused entry changed something");
-    }
-    let parcel = entry::encode_parcel(1, 1, 1, Part::Whole, input);
     let register = entry::encode_register(1, 1, "");
     let stamp = Stamp::new(UnixMillis(1_000), 7);
+    if machine.apply(1, input, &mut surroundings, &mut Nobody).is_err()
+        && machine.digest() != before
+    {
+        let is_part =
+            |op| matches!(op, Ok(entry::Op::Parcel(parcel)) if parcel.part != Part::Whole);
+        let has_part = entry::decode_entry(input).is_ok_and(|(_, mut ops)| ops.any(is_part));
+        assert!(has_part, "a refused entry changed something");
+        let valid = entry::encode_entry(stamp, [&register[..]]);
+        let next = machine.apply(1, &valid, &mut surroundings, &mut Nobody);
+        assert!(next.is_err(), "the machine continues from a partly applied entry");
+    }
+    let parcel = entry::encode_parcel(1, 1, 1, Part::Whole, input);
     let payload = entry::encode_entry(stamp, [&register[..], &parcel[..]]);
     // Requests that can't be decoded make the whole entry so, on every replica alike, and nothing of it is applied.
     let mut machine = StateMachine::new();

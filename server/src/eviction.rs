@@ -143,12 +143,15 @@ impl<C: Clock> Shell<C> {
         last
     }
 
-    /// Has whoever leads hear of keys that are read here, and that would be evicted soon.
+    /// Reports this follower's reads to the leader, which chooses the keys to evict. Reports begin when data reach 3/4 of their limit.
     pub(crate) fn tell_uses(&mut self) {
         let leads = self.status.role() == Role::Leader;
         // On a full disk what room is left is for deletes.
         let may_tell = self.serving && !leads && !self.closing && !self.status.disk_full();
-        let tells = may_tell && self.machine.evicts();
+        let is_nearly_full = |limit: u64| self.machine.used_bytes() >= limit - limit / 4;
+        let tells = may_tell
+            && self.machine.evicts()
+            && self.machine.memory_limit().is_some_and(is_nearly_full);
         self.machine.tell_uses(tells);
         if tells {
             for (db, words) in self.machine.uses_to_tell() {

@@ -44,7 +44,7 @@ impl<C: Clock> Shell<C> {
             None if self.importer.is_some() => self.prepare_import(),
             None => self.apply_stated(),
             Some(record) if record == self.machine.start_record(self.origin.node) => {
-                self.begin_serving()
+                self.begin_serving();
             }
             Some(_) => self.stop(Err(NOT_APPLIED.to_owned())),
         }

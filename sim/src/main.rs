@@ -205,7 +205,8 @@ fn main() -> ExitCode {
             replay::read(&plan).and_then(|plan| replay::replay(&plan, planted.as_deref(), show))
         }
         Action::Minimize { which, out, patience, max_runs, jobs } => {
-            let limit = max_runs.map_or(Limit::Time(Duration::from_secs(patience)), Limit::Runs);
+            let limit =
+                max_runs.map_or_else(|| Limit::Time(Duration::from_secs(patience)), Limit::Runs);
             shrink(&which, &out, limit, jobs)
         }
         Action::View { which, out } => draw(&which, &out),

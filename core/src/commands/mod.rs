@@ -417,6 +417,7 @@ pub const GATEWAY_COMMANDS: &[&str] = &[
     "DISCARD",
     "EXEC",
     "FAILOVER",
+    "FENCEFLOOR",
     "HELLO",
     "INFO",
     "LASTSAVE",

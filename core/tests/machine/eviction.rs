@@ -148,7 +148,11 @@ fn reads_on_other_nodes_count() {
             }
         }
         assert_eq!(leader.machine.digest(), other.machine.digest());
-        assert!(missed < 60 && told < 6000, "{policy}: {missed} of 58000 missed, {told} told");
+        let missed_max = if policy == "allkeys-lru" { 20 } else { 60 }; // each key is missed once before it is set
+        assert!(
+            missed <= missed_max && told < 6000,
+            "{policy}: {missed} of 58000 missed, {told} told"
+        );
     }
 }
 

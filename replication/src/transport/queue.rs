@@ -49,7 +49,7 @@ impl Queued {
             let [log_time_ms, wall_ms] = times.map(advance);
             // Of a field that comes twice the last one counts (protobuf, "Last One Wins"); what is 0 does not come.
             bytes.extend(
-                PeerFrame { log_time_ms, wall_ms, echo_us, ..PeerFrame::default() }.to_bytes(),
+                PeerFrame { log_time_ms, echo_us, wall_ms, ..PeerFrame::default() }.to_bytes(),
             );
         }
         bytes

@@ -13,7 +13,7 @@ const POLICIES: &[(&str, Fsync)] =
 /// The policy that was requested last.
 pub(super) fn show(config: &Config) -> String {
     let requested = config.idle.get(NAME);
-    requested.map_or(name_of(POLICIES, config.appendfsync), |name| name.reveal()).to_owned()
+    requested.map_or_else(|| name_of(POLICIES, config.appendfsync), |name| name.reveal()).to_owned()
 }
 
 /// Records a requested policy, unless the log is synced less often than it asks for.

@@ -43,7 +43,7 @@ pub(super) fn replacement(
         }
         (Some(conflict), _) => return Err(refusal(config, conflict)),
         (None, Some(path)) if is_unknown || status == Some(FileStatus::Skipped) => {
-            tracing::warn!("{}", not_loaded(path))
+            tracing::warn!("{}", not_loaded(path));
         }
         (None, Some(path)) => tracing::info!("{}", not_loaded(path)),
         (None, None) => {}

@@ -29,6 +29,7 @@ impl Clocks {
         clocks
     }
 
+    #[allow(clippy::host_endian_bytes)] // `shifted_clock.c` reads a native integer
     fn set(&self, at: usize, seconds: i64) {
         let path = self.0.path().join(at.to_string());
         let file = File::options().write(true).create(true).truncate(false).open(path);

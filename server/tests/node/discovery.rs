@@ -39,6 +39,8 @@ fn a_node_alone_is_a_whole_cluster() {
     assert!(name.len() == 40 && name.chars().all(|c| c.is_ascii_hexdigit()), "{name}");
     let slots = format!("[[0 16383 [127.0.0.1 {port} {name} []]]]");
     assert_eq!(said(&mut client, &["CLUSTER", "SLOTS"]), slots);
+    let nodes = said(&mut client, &["RAFT", "NODES"]);
+    assert!(nodes.starts_with(&format!("{name} 127.0.0.1:{port}@")), "{nodes}");
     let address = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"];
     assert_eq!(said(&mut client, &address), format!("[127.0.0.1 {port}]"));
     assert_eq!(said(&mut other, &address), "NilArray", "it has another name there");

@@ -1,7 +1,7 @@
 //! Replies and metrics that client libraries and monitoring tools rely on. Most tests also run against Redis.
 
 use crate::handshake::show;
-use crate::harness::{Client, heard, said, wait_for};
+use crate::harness::{Client, Node, heard, said, wait_for};
 use crate::reference::{Server, test_on_node_and_redis};
 use crate::three_nodes::Cluster;
 
@@ -209,7 +209,7 @@ fn a_single_server_has_no_good_replicas(server: Server) {
 #[test]
 fn three_nodes_refuse_writes_while_a_required_replica_is_down() {
     let mut cluster = Cluster::start(&[]);
-    let mut clients: Vec<Client> = cluster.nodes.iter().map(|node| node.client()).collect();
+    let mut clients: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
     let set = "CONFIG SET min-replicas-to-write 2 min-replicas-max-lag 1 stream-node-max-entries 1";
     assert_eq!(said(&mut clients[0], set), "OK");
     let until = |client: &mut Client, expected: &str| {

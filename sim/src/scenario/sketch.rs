@@ -30,6 +30,7 @@ impl Sketch {
     /// The clients do this and nothing else.
     pub(super) fn work(&mut self, kinds: &[Kind]) {
         self.head.mix.kinds = kinds.to_vec();
+        self.head.mix.resp3 &= !kinds.contains(&Kind::Jobs); // the model has only the RESP2 replies of stream reads
     }
 
     /// Single values, each command on its own or in short pipelines.

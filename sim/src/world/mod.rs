@@ -164,15 +164,15 @@ pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
     violations.append(&mut shared.borrow_mut().violations);
     let simulated = world.sim.elapsed();
     let mut happened = world.happened();
-    let installs = notebook.evidence.borrow().installs;
+
     let leads = world.promises.lock().expect("no holder panics").led();
     let all_healed = world.lost().is_empty();
     let marks = reached_marks();
     // With the world go its clients, which hold the notebook too.
     drop(world);
-    let (log, finals) = {
+    let (log, finals, installs) = {
         let mut evidence = notebook.evidence.borrow_mut();
-        (std::mem::take(&mut evidence.log), std::mem::take(&mut evidence.finals))
+        (std::mem::take(&mut evidence.log), std::mem::take(&mut evidence.finals), evidence.installs)
     };
     let operations = std::mem::take(&mut notebook.history.borrow_mut().operations);
     let listenings = std::mem::take(&mut notebook.history.borrow_mut().listenings);

@@ -421,7 +421,7 @@ impl Claim<'_> {
             } else if is("IDLE") {
                 let idle = number("ERR Invalid IDLE option argument for XCLAIM")?;
                 idle.map(|idle| {
-                    self.at = Self::sane((now.wall_ms() as i64).saturating_sub(idle), now)
+                    self.at = Self::sane((now.wall_ms() as i64).saturating_sub(idle), now);
                 })
             } else if is("TIME") {
                 let at = number("ERR Invalid TIME option argument for XCLAIM")?;

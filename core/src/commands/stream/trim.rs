@@ -172,7 +172,7 @@ impl Options {
             0 => DEFAULT_LIMIT_ENTRIES,
             entries => entries.min(DEFAULT_LIMIT_ENTRIES_MAX),
         };
-        Ok(Self { limit: self.limit.or(self.is_rough.then_some(default as usize)), ..self })
+        Ok(Self { limit: self.limit.or_else(|| self.is_rough.then_some(default as usize)), ..self })
     }
 
     /// Returns the consumer groups that [`Self::trim`] needs after the entry `added`, if any, was appended to `stream`.
