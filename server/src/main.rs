@@ -107,7 +107,7 @@ fn serve(words: &[String]) -> ExitCode {
         }
         _ => {}
     }
-    let started = Config::start(words, &|name| std::env::var(name).ok());
+    let started = read_config(words);
     let started = started.and_then(|Started { mut config, notes, stdin }| {
         if daemonize(&mut config, words, stdin.reveal())? {
             return Ok(());
@@ -192,4 +192,18 @@ fn run_on(
     let ended = runtime.block_on(run(config, parts, stop));
     tracker.end_replay();
     ended.map_err(|error| error.to_string())
+}
+
+/// Reads the configuration. A variable that is not UTF-8 is an error, so that such a password does not count as no password.
+fn read_config(words: &[String]) -> Result<Started, String> {
+    let invalid = std::cell::Cell::new(None);
+    let started = Config::start(words, &|name| {
+        std::env::var_os(name)?
+            .into_string()
+            .inspect_err(|_| invalid.set(Some(name.to_owned())))
+            .ok()
+    });
+    invalid.take().map_or(started, |name| {
+        Err(format!("the environment variable {name} is not UTF-8. Set it to a text value"))
+    })
 }

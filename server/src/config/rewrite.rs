@@ -36,10 +36,12 @@ impl Config {
     }
 
     fn rewritten(&self, text: &str, shared: &Settings, users: &Users) -> String {
-        // The environment's password and `--reapply-config` must not become permanent.
+        // The environment's password and the flags for one start must not become permanent.
         let default = Self {
             requirepass: self.sources.environment_password.clone(),
             reapply_config: self.reapply_config,
+            import_redis: self.import_redis,
+            adopt_copy: self.adopt_copy,
             ..Self::default()
         };
         let password = self.known_password(users).unwrap_or_default();
@@ -71,7 +73,10 @@ impl Config {
         }
         let changed = |directive: &&Directive| {
             let first = default.value_of(directive, &Settings::default());
-            !written.contains(&directive.name) && !is_kept(directive) && value(directive) != first
+            // A new `requirepass ""` would hide `REDIS_PASSWORD` from every later start.
+            let is_unknown = directive.name == "requirepass" && is_hash_only;
+            let is_missing = !written.contains(&directive.name) && !is_kept(directive);
+            is_missing && !is_unknown && value(directive) != first
         };
         let mut new: Vec<String> = all().filter(changed).map(|it| shown(it, &value(it))).collect();
         if self.aclfile.is_empty() {
@@ -123,6 +128,22 @@ mod tests {
     fn words_are_quoted() {
         let directive = named("evict-protect-keys").expect("it is a setting");
         assert_eq!(shown(directive, "a:* it's"), "evict-protect-keys a:* \"it's\"");
+    }
+
+    /// Flags that lift a safety check for one start are not written, and neither is an empty password that would hide the environment's.
+    #[test]
+    fn what_holds_for_one_start_is_not_written() {
+        let mut config = Config {
+            adopt_copy: true,
+            import_redis: super::super::Import::Newer,
+            reapply_config: true,
+            ..Config::default()
+        };
+        assert_eq!(config.rewritten("", &Settings::default(), &Users::default()), "");
+        config.set(b"requirepass", b"old").expect("it can be set");
+        config.sources.environment_password = config.requirepass.clone();
+        let text = config.rewritten("", &Settings::default(), &Users::of_password(b"new"));
+        assert!(text.contains("user default") && !text.contains("requirepass"), "{text}");
     }
 
     /// Comments stay, each setting stands once, where it was, and what the file did not have comes behind it.

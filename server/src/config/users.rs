@@ -67,7 +67,15 @@ impl Config {
                 (true, true) => DefaultDefinition::WithoutPasswords,
                 (true, false) => DefaultDefinition::WithPasswords,
             };
-        self.users = with_requirepass(users, &self.sources.password.clone().unwrap_or_default());
+        let password = self.sources.password.clone().unwrap_or_default();
+        // An operator who is locked out must get back in, whatever the files say about `default`.
+        let is_forced =
+            self.reapply_config && self.sources.is_password_flag && !password.is_empty();
+        self.users = if is_forced {
+            with_password(users, &password)
+        } else {
+            with_requirepass(users, &password)
+        };
         Ok(())
     }
 
@@ -89,8 +97,9 @@ impl Config {
     /// The arguments of `ACL LOAD` in the log, for the users of a file. As at a start, a file does not cancel `requirepass`.
     pub(crate) fn load_arguments(&self, users: Users) -> Vec<Vec<u8>> {
         // This node's `requirepass` may have been revoked at another node. So it only replaces passwords that came from the file.
+        // In a cluster, `requirepass` may also have been set at another node.
         let keeps_passwords = users.default_user().needs_no_password()
-            && !self.requirepass.is_empty()
+            && (!self.requirepass.is_empty() || !self.members.is_empty())
             && self.sources.default_user != DefaultDefinition::WithPasswords;
         let mut bytes = Vec::new();
         with_requirepass(users, &self.requirepass).write(&mut bytes);
@@ -103,6 +112,10 @@ fn with_requirepass(users: Users, password: &Secret) -> Users {
     if !users.default_user().needs_no_password() {
         return users;
     }
+    with_password(users, password)
+}
+
+fn with_password(users: Users, password: &Secret) -> Users {
     users.with(Part::DefaultPasswords, &Users::of_password(password.reveal().as_bytes()))
 }
 

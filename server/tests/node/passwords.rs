@@ -1,6 +1,9 @@
 //! One password for all nodes: setting, rotating and revoking it (docs/passwords-and-settings.md).
 
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::process::Command;
 
 use steadfast_core::acl::{hash_of_password, hex};
 
@@ -59,6 +62,43 @@ fn client_kill_user_reaches_all_nodes() {
     killed.iter_mut().for_each(|client| assert!(client.call(&["GET", "key"]).is_err()));
     run(&mut killer, "SET key 1");
     run(&mut other, "SET key 2");
+}
+
+/// ACL LOAD at a node that has never heard the password does not open the cluster.
+#[test]
+fn acl_load_keeps_a_password_that_was_set_elsewhere() {
+    let folder = TempDir::new();
+    let file = folder.path().join("users.acl").display().to_string();
+    fs::write(&file, "user bob on >b ~* +@all\n").expect("the directory is ours");
+    let cluster = Cluster::start(&["--aclfile", &file]);
+    run(&mut log_in(&cluster.nodes[0], ""), "CONFIG SET requirepass new");
+    assert_logins(&cluster.nodes, &["new"], &[""]);
+    run(&mut log_in(&cluster.nodes[1], "new"), "ACL LOAD");
+    assert_logins(&cluster.nodes, &["new", "bob b"], &[""]);
+}
+
+/// The password on the command line lets an operator back in, even if a `user` line gives `default` another one.
+#[test]
+fn reapply_config_forces_the_password_of_the_flag() {
+    let dir = TempDir::new();
+    let user = ["--user", "default", "on", ">forgotten", "~*", "+@all"];
+    let forced = ["--reapply-config", "--requirepass", "new"];
+    let node = Node::start(dir.path(), &[&user[..], &forced].concat());
+    assert_logins(&[node], &["new"], &["", "forgotten"]);
+}
+
+/// A password that is not UTF-8 stops the start instead of leaving the server open.
+#[test]
+fn a_binary_password_in_the_environment_is_refused() {
+    let dir = TempDir::new();
+    let mut server = Command::new(env!("CARGO_BIN_EXE_steadfast"));
+    // The directory cannot be created, so the server also exits if it ignores the password.
+    fs::write(dir.path().join("file"), "").expect("the directory is ours");
+    server.args(["server", "--dir"]).arg(dir.path().join("file/data"));
+    let output =
+        server.env("REDIS_PASSWORD", OsStr::from_bytes(b"caf\xe9")).output().expect("it runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(text.contains("REDIS_PASSWORD is not UTF-8"), "{text}");
 }
 
 /// ACL LOAD of a file without `default` neither removes `requirepass` nor brings back the one in this node's flags.
