@@ -745,8 +745,9 @@ impl Keyspace {
     /// Changes the replicated settings. `databases` stays high enough to include every database that contains keys.
     pub(crate) fn configure(&mut self, mut settings: Settings) {
         settings.raise_databases(self.databases.in_use().last().map_or(0, |db| db + 1));
-        let old = self.adopt(settings);
-        self.undo.push(Undo::Configured(Box::new(old)));
+        // The new settings may allow the eviction of keys that were protected.
+        let (old, exhausted_at) = self.adopt(settings, u64::MAX);
+        self.undo.push(Undo::Configured(Box::new(old), exhausted_at));
     }
 
     /// Keeps the inverse of a change of subscriptions, or of a message; whether there was one. The revision stays: no key is touched.

@@ -90,7 +90,8 @@ pub(crate) enum Undo {
     Script(scripts::Change),
     ScriptsFlushed(Box<Scripts>),
     Library(functions::Change),
-    Configured(Box<Settings>),
+    /// The previous settings, and the previous `Room::exhausted_at`.
+    Configured(Box<Settings>, u64),
     PubSub(pubsub::Change),
     User(acl::Change),
 }
@@ -124,7 +125,7 @@ impl Undo {
             Self::Script(change) => (change.bytes() as u64, 0),
             Self::ScriptsFlushed(scripts) => (scripts.size().1 as u64, 0),
             Self::Library(change) => (change.bytes() as u64, 0),
-            Self::Configured(old) => ((size_of::<Settings>() + old.used_bytes()) as u64, 0),
+            Self::Configured(old, _) => ((size_of::<Settings>() + old.used_bytes()) as u64, 0),
             Self::PubSub(change) => (change.bytes() as u64, 0),
             Self::User(change) => (change.bytes() as u64, 0),
             _ => (0, 0),

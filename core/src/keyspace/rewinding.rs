@@ -95,7 +95,7 @@ impl Keyspace {
             Undo::Script(change) => self.scripts.undo(change),
             Undo::ScriptsFlushed(scripts) => self.scripts = *scripts,
             Undo::Library(change) => self.libraries.undo(change),
-            Undo::Configured(settings) => drop(self.adopt(*settings)),
+            Undo::Configured(old, exhausted_at) => drop(self.adopt(*old, exhausted_at)),
             Undo::PubSub(change) => self.pubsub.undo(change),
             Undo::User(change) => self.restore_user(change),
         }

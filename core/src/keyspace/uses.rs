@@ -5,13 +5,14 @@ use crate::accesses::PastUse;
 use crate::settings::Settings;
 
 impl Keyspace {
-    /// What all nodes are set to is this from now on; answers what it was.
-    pub(super) fn adopt(&mut self, settings: Settings) -> Settings {
+    /// Replaces the replicated settings and `Room::exhausted_at`, which depends on them. Returns the previous values.
+    pub(super) fn adopt(&mut self, settings: Settings, exhausted_at: u64) -> (Settings, u64) {
         if self.accesses.note(settings.noted()) {
             let word = self.accesses.first();
             self.databases.iter_mut().for_each(|database| database.slots.reset_words(word));
         }
-        core::mem::replace(&mut self.settings, settings)
+        let old = core::mem::replace(&mut self.settings, settings);
+        (old, core::mem::replace(&mut self.room.exhausted_at, exhausted_at))
     }
 
     /// A key was changed.

@@ -226,6 +226,17 @@ fn what_is_exhausted_is_full() {
     assert_eq!(world.say(&push), ":1", "there is less than there was");
 }
 
+/// Writes are accepted as soon as the keys that filled memory lose their protection.
+#[test]
+fn a_change_of_settings_ends_exhaustion() {
+    let mut world = with("maxmemory 1000 maxmemory-policy allkeys-lru evict-protect-keys big");
+    assert_eq!(world.say(&format!("SET big {:0>2000}", 1)), "Ok");
+    world.run(0, &[eviction::words(&[])]);
+    assert_eq!(world.say("SET text 1"), FULL);
+    assert_eq!(world.say("CONFIG SET evict-protect-keys other"), "Ok");
+    assert_eq!(world.say("SET text 1"), "Ok");
+}
+
 /// The node with the least memory bounds all of them, until it is removed from the cluster. Its room also holds users and scripts.
 #[test]
 fn the_smallest_node_counts() {
