@@ -682,6 +682,11 @@ impl<'a> Txn<'a> {
         self.keyspace.configure(settings);
     }
 
+    /// Counts the last two writes as one in `rdb_changes_since_last_save`, where Redis does both in one step.
+    pub(crate) const fn count_two_changes_as_one(&mut self) {
+        self.keyspace.changes = self.keyspace.changes.saturating_sub(1);
+    }
+
     /// Who may do what, on all nodes.
     pub(crate) const fn users(&self) -> &Users {
         &self.keyspace.acl.users

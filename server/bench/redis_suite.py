@@ -28,6 +28,8 @@ EXCLUDED_TESTS = [
     "FUNCTION - async function flush rebuilds Lua VM without causing race condition between main and lazyfree thread",
     # It expects an error text of Redis 8.0, and fails on Redis 7.4.
     "XREAD and XREADGROUP against wrong parameter",
+    # It needs PFDEBUG SIMD of Redis 8.0, and fails on Redis 7.4.
+    "PFMERGE results with simd",
 ]
 TYPE_UNITS = "string incr hash list list-2 list-3 set zset stream stream-cgroups"
 OTHER_UNITS = """expire scan multi pubsub scripting functions bitops bitfield hyperloglog geo introspection introspection-2 tracking

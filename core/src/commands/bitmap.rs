@@ -276,6 +276,9 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         if new != old {
             let (at, bytes) = encoding.written(&value, offset, new);
             tx.overwrite(key, at, &bytes)?;
+            if grows.is_some() && !has_changed {
+                tx.count_two_changes_as_one();
+            }
         }
         has_changed |= new != old || grows.is_some();
     }

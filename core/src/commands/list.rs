@@ -675,5 +675,7 @@ pub(super) fn move_one(
         ((), true)
     })?;
     tx.wake(to);
-    pop_one(tx, from, out)
+    let element = pop_one(tx, from, out)?;
+    tx.count_two_changes_as_one();
+    Ok(element)
 }

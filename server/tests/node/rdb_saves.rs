@@ -85,7 +85,11 @@ fn info_follows_changes_and_saves() {
         ("GET a", "1"),
         ("MSET a 2 b 2 c 2", "4"),
         ("FLUSHALL", "7"),
-        ("SET a marker", "8"),
+        ("RPUSH from job", "8"),
+        ("LMOVE from to LEFT LEFT", "9"),
+        ("BITFIELD bits INCRBY i5 0 1", "10"),
+        ("FLUSHALL", "12"),
+        ("SET a marker", "13"),
     ] {
         said(&mut client, command);
         assert_eq!(changes(&node), expected, "{command}");
