@@ -89,7 +89,7 @@ pub enum Command {
     Import(ImportArgs),
     /// Write all that a running node or cluster holds to a file, which `restore` and Redis read.
     Backup(BackupArgs),
-    /// Put a backup into a node, or into a new cluster: keys, users, and settings that all nodes share.
+    /// Load a backup or a dump.rdb into a node, or into a new cluster: keys, users, and settings that all nodes share.
     Restore(RestoreArgs),
     /// Write a dump.rdb that Redis loads, out of a data directory.
     Export(ExportArgs),

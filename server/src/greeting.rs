@@ -22,7 +22,7 @@ fn what_it_is(config: &Config) -> [String; 3] {
         _ if config.persistence.is_off() => {
             "none, unless a client asks for an RDB file with SAVE or BGSAVE"
         }
-        Fsync::Always if config.members.len() > 1 => {
+        Fsync::Always if config.members.len() > 1 || config.join => {
             "a write is answered when it is on the disks of most nodes"
         }
         Fsync::Always => "a write is answered when it is on the disk",

@@ -209,7 +209,8 @@ pub(crate) const fn no_auth() -> ReplyError {
 pub(crate) fn loading(waiting: &str) -> ReplyError {
     if waiting.is_empty() {
         return ReplyError::fixed(
-            "LOADING this node is joining its cluster; nothing was applied. Try again shortly, or on another node",
+            "LOADING this node is joining its cluster; nothing was applied. Try again shortly, or on another node. If this lasts, \
+             read the log of this node",
         );
     }
     ReplyError::made(format!(

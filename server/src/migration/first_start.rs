@@ -391,7 +391,7 @@ async fn bring_in(
     let tally = copier.tally;
     tally.skipped.iter().for_each(|what| tracing::warn!("the import has skipped {what}"));
     if tally.is_whole() {
-        tracing::info!("imported {tally} of the Redis that was here before");
+        tracing::info!("imported {tally} from the Redis files in the data directory");
         return Ok(tally);
     }
     let missing = tally.missing();

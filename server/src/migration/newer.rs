@@ -42,7 +42,11 @@ pub(super) fn replacement(
             );
         }
         (Some(conflict), _) => return Err(refusal(config, conflict)),
-        (None, Some(path)) if is_unknown || status == Some(FileStatus::Skipped) => {
+        (None, Some(path))
+            if is_unknown
+                || status == Some(FileStatus::Skipped)
+                || config.import_redis == Import::Newer =>
+        {
             tracing::warn!("{}", not_loaded(path));
         }
         (None, Some(path)) => tracing::info!("{}", not_loaded(path)),
