@@ -297,7 +297,9 @@ fn settings_section(machine: &mut StateMachine, body: &Body<'_>) -> Result<(), S
     if !settings.read(body.0) {
         return Err(SnapshotError::Damaged("a setting of unknown number"));
     }
+    let exhausted_at = machine.keyspace.room.exhausted_at;
     machine.keyspace.configure(settings);
+    machine.keyspace.room.exhausted_at = exhausted_at; // loading the settings is not a change of them
     Ok(())
 }
 
