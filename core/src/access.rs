@@ -558,6 +558,7 @@ impl<'a> Txn<'a> {
         }
         if is_empty {
             self.keyspace.remove(place);
+            self.count_two_changes_as_one();
             self.notify(Class::Generic, "del", key);
         }
         Ok(outcome)
