@@ -7,9 +7,9 @@
 //! A MAC covers the role of its sender, both node ids and both nonces, so it cannot be reflected, relayed to another node or replayed.
 //! The frames that follow are neither encrypted nor signed; that needs TLS.
 //!
-//! Nodes that form a cluster without a configured secret also use these messages to share a generated one (`Bootstrap`). Anybody can call
-//! a node, so neither side trusts a stream that it has accepted. The giver sends the secret only on a stream that it has dialled, and the
-//! taker keeps it only if the giver has shown its hash on a stream that the taker has dialled.
+//! Nodes that form a cluster without a configured secret also use these messages to share a generated one (`Bootstrap`). Any process can
+//! connect to a node, so neither node trusts an incoming stream. The sender sends the secret only on a stream that it has dialled. The
+//! receiver stores it only if it has seen the secret's hash on a stream that it has dialled to the sender.
 
 use std::io;
 use std::time::Duration;

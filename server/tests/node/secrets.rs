@@ -109,7 +109,7 @@ fn saved_files_keep_their_permissions() {
     assert!(text.contains("requirepass secret") && !text.contains("reapply-config"), "{text}");
 }
 
-/// The tools that write an RDB file make it private, also where an interrupted run has left a temporary file that anybody can read.
+/// The tools that write an RDB file make it private, even if an interrupted run has left a world-readable temporary file.
 #[test]
 fn backups_and_exports_are_private() {
     let (dir, out) = (TempDir::new(), TempDir::new());
