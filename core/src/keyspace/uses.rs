@@ -6,7 +6,7 @@ use crate::settings::Settings;
 
 impl Keyspace {
     /// Replaces the replicated settings and `Room::exhausted_at`, which depends on them. Returns the previous values.
-    pub(super) fn adopt(&mut self, settings: Settings, exhausted_at: u64) -> (Settings, u64) {
+    pub(crate) fn adopt(&mut self, settings: Settings, exhausted_at: u64) -> (Settings, u64) {
         if self.accesses.note(settings.noted()) {
             let word = self.accesses.first();
             self.databases.iter_mut().for_each(|database| database.slots.reset_words(word));

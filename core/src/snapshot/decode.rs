@@ -298,8 +298,7 @@ fn settings_section(machine: &mut StateMachine, body: &Body<'_>) -> Result<(), S
         return Err(SnapshotError::Damaged("a setting of unknown number"));
     }
     let exhausted_at = machine.keyspace.room.exhausted_at;
-    machine.keyspace.configure(settings);
-    machine.keyspace.room.exhausted_at = exhausted_at; // loading the settings is not a change of them
+    machine.keyspace.adopt(settings, exhausted_at);
     Ok(())
 }
 
