@@ -27,6 +27,8 @@ pub enum Canary {
     RestoreForgets,
     /// Answers to heartbeats wait for what is being written.
     BeatsAwaitDisk,
+    /// A leader whose disk stays slower than a follower's keeps its leadership.
+    SlowLeaderStays,
 
     // ---- elections and the log among peers ---------------------------------------------------------------------
     /// Votes, and requests for them, leave before the hard state is durable; answers to appends wait for it.

@@ -4,7 +4,7 @@
 //! `tests/cluster.rs` drives three nodes over a seeded, broken network. `agreement` compares the replicas' states, `compaction` holds
 //! what concerns own snapshots, `holding` how much of the log is in memory, `level` what entries mean, `membership` who is a member,
 //! `reads` read indexes and the lease, `ready` what raft puts out, `rejoin` how a node gets a lost log back, `repair` how it replaces a
-//! diverged state, `silence` which gateways are given up, `time` log time and wall time.
+//! diverged state, `silence` which gateways are given up, `time` log time and wall time, `transfer` leadership transfer.
 
 mod agreement;
 mod compaction;
@@ -18,6 +18,7 @@ mod rejoin;
 mod repair;
 mod silence;
 mod time;
+mod transfer;
 
 pub use config::{NodeConfig, NodeStart, Replayed};
 pub use membership::Change;
@@ -94,6 +95,8 @@ pub struct Node {
     leads_since: Option<u64>,
     tick_wanted: bool,
     no_space: bool,
+    disk_lag: transfer::DiskLag,
+
     /// What the disk had free when the last snapshot was saved; 0 before the first of this start.
     free_bytes: u64,
     taking_snapshot: bool,
@@ -192,6 +195,7 @@ impl Node {
             leads_since: None,
             tick_wanted: false,
             no_space: false,
+            disk_lag: transfer::DiskLag::default(),
             free_bytes: 0,
             taking_snapshot: false,
             snapshot_wanted: false,
@@ -341,7 +345,7 @@ impl Node {
             Input::NoSpace(none) => self.space(none),
             Input::FreeBytes(bytes) => self.free_bytes = bytes,
             Input::SessionTime(time) => self.config.session_time = time,
-            Input::HandOver { to } => self.hand_over(to),
+            Input::HandOver { to } => _ = self.hand_over(to),
             Input::SnapshotBegun { index } => self.snapshot_begun(index),
             Input::SnapshotAbandoned => self.snapshot_abandoned(),
             Input::SnapshotSaved { meta, compacted_to } => self.snapshot_saved(meta, compacted_to),
@@ -389,11 +393,7 @@ impl Node {
             milestones::ticked(before, &self.raw.raft);
             self.beat(now);
         }
-        // A leader whose disk takes nothing more steps aside, again and again: others may have room, or be back by now.
-        let waited = self.unpersisted.front().map_or(0, |first| self.ticks - first.since);
-        if self.no_space && waited >= self.config.election_ticks as u64 {
-            self.hand_over(None);
-        }
+        self.transfer_if_disk_fails();
     }
 
     /// Raft draws its election timeout from the thread's own randomness, again and again; ours replaces it before raft looks.
@@ -601,40 +601,6 @@ impl Node {
         if applied > log.applied {
             self.raw.advance_apply_to(applied);
         }
-    }
-
-    /// A leader that can't append hands over.
-    fn space(&mut self, none: bool) {
-        self.no_space = none;
-        if none {
-            self.hand_over(None);
-        }
-    }
-
-    /// A leader hands over to the given peer, or to the one that has most of the log, of those that it hears of.
-    fn hand_over(&mut self, to: Option<u64>) {
-        if self.raw.raft.state != StateRole::Leader {
-            return;
-        }
-        let best = self.successor(|id| to.is_none_or(|to| id == to));
-        if let Some(id) = best.filter(|id| to.is_none_or(|to| *id == to)) {
-            self.raw.transfer_leader(id);
-            mark::reached(Mark::LeadershipOffered);
-        }
-    }
-
-    /// Who may lead next: of those that are liked best the voter that has most of the log, of all that this node hears of.
-    fn successor<T: Ord>(&self, likes: impl Fn(u64) -> T) -> Option<u64> {
-        let (own, tracker) = (self.config.node_id, self.raw.raft.prs());
-        let can_lead = |id| {
-            let is_fit = !self.has_peer_lost_its_log(id) && !self.repair.has_diverged(id);
-            id != own && tracker.conf().voters().contains(id) && is_fit
-        };
-        let peers =
-            tracker.iter().filter(|(id, progress)| can_lead(**id) && progress.recent_active);
-        let best =
-            peers.max_by_key(|(id, progress)| (likes(**id), progress.matched, u64::MAX - **id));
-        best.map(|(id, _)| *id)
     }
 
     // ---- one turn --------------------------------------------------------------------------------------------------

@@ -207,6 +207,13 @@ pub const ALL: &[Entry] = &[
     )
     .found_in("slow-disks", 10),
     Entry::new(
+        "slow-leader-stays",
+        Planted::Inside(Canary::SlowLeaderStays),
+        "a leader whose disk stays slow keeps its leadership",
+        &["progress", "service"],
+    )
+    .found_in("slow-leader", 20),
+    Entry::new(
         "conflict-keeps-one",
         Planted::Inside(Canary::ConflictKeepsOne),
         "one entry of a conflicting suffix stays where it should be overwritten",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::check::Violation;
 use crate::history::{CUT_OFF, Operation, Outcome};
-use crate::plan::{Fault, Plan, Target, Trouble};
+use crate::plan::{Fault, Plan, Planned, Target, Trouble};
 
 /// Elections after the healing, at the most, besides those that end a leader's membership.
 const ELECTIONS_HEALED_MAX: usize = 3;
@@ -41,7 +41,7 @@ pub fn check(
 ) -> Vec<Violation> {
     let calm = plan.faults.is_empty();
     let mut found = Vec::new();
-    if leads.len() > 1 && plan.faults.iter().all(|planned| spares_leaders(&planned.fault)) {
+    if leads.len() > 1 && plan.faults.iter().all(|planned| spares_leaders(plan, planned)) {
         found.push(format!("nothing happened to a leader, and yet {} led: {leads:?}", leads.len()));
     }
     let healed = Duration::from_millis(plan.head.heal_ms);
@@ -83,10 +83,18 @@ pub fn check(
 }
 
 /// Whether a fault leaves alone whoever leads.
-fn spares_leaders(fault: &Fault) -> bool {
-    match fault {
+fn spares_leaders(plan: &Plan, planned: &Planned) -> bool {
+    let is_slow = |other: &&Planned| {
+        other.when == planned.when && matches!(other.fault, Fault::SlowDisk { .. })
+    };
+    match &planned.fault {
         Fault::Cut { node, .. } => *node == Target::Follower,
-        Fault::Storm { .. } | Fault::SlowDisk { .. } => true,
+        // A leader whose disk is the only slow one transfers its leadership.
+        Fault::SlowDisk { node, .. } => {
+            *node == Target::Follower
+                || plan.faults.iter().filter(is_slow).count() == plan.head.clocks.len()
+        }
+        Fault::Storm { .. } => true,
         _ => false,
     }
 }
@@ -105,7 +113,7 @@ fn is_disturbed(operation: &Operation) -> bool {
 mod tests {
     use super::*;
     use crate::history::{ConnectionId, Request};
-    use crate::plan::{Planned, Ways, When, Whom};
+    use crate::plan::{Ways, When, Whom};
     use crate::scenario;
 
     fn plan() -> Plan {

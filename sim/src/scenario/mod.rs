@@ -45,6 +45,7 @@ mod silent_gateway;
 mod sketch;
 mod slow_disks;
 mod slow_follower;
+mod slow_leader;
 mod slow_rounds;
 mod snapshot_churn;
 mod split_votes;
@@ -368,6 +369,11 @@ pub const ALL: &[Scenario] = &[
         name: "slow-disks",
         story: "all disks are slower than an election timeout; nobody is to be elected for it",
         plan: slow_disks::plan,
+    },
+    Scenario {
+        name: "slow-leader",
+        story: "one disk stays slow; if it is the leader's, another node must take over",
+        plan: slow_leader::plan,
     },
     Scenario {
         name: "slow-follower",
