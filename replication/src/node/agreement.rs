@@ -154,8 +154,8 @@ impl Node {
         if self.ended || !self.has_states_to_compare() {
             return;
         }
-        let (own_id, tracker) = (self.config.node_id, self.raw.raft.prs());
-        let is_quorum = |nodes: &[u64]| tracker.has_quorum(&nodes.iter().copied().collect());
+        let own_id = self.config.node_id;
+        let is_quorum = |nodes: &[u64]| self.is_quorum(nodes);
         match self.checkpoints.judge(own_id, index, &self.undiverged_voters(), is_quorum) {
             Finding::Open => {}
             Finding::Agreed => {

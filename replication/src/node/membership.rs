@@ -82,6 +82,11 @@ const WISHES_MAX: usize = 16;
 const WISH_TIMEOUTS: u64 = 10;
 
 impl Node {
+    /// Whether these nodes are a majority of the voters, and of the outgoing voters during a joint configuration.
+    pub(super) fn is_quorum(&self, ids: &[u64]) -> bool {
+        self.raw.raft.prs().has_quorum(&ids.iter().copied().collect())
+    }
+
     /// Who is a member by the committed log.
     pub fn membership(&self) -> &Membership {
         self.raw.store().membership()

@@ -96,7 +96,6 @@ pub struct Node {
     tick_wanted: bool,
     no_space: bool,
     disk_lag: transfer::DiskLag,
-
     /// What the disk had free when the last snapshot was saved; 0 before the first of this start.
     free_bytes: u64,
     taking_snapshot: bool,
@@ -342,7 +341,7 @@ impl Node {
                 self.hear_level(peer, incarnation, level);
             }
             Input::Persisted { number } => self.persisted(now, number),
-            Input::NoSpace(none) => self.space(none),
+            Input::NoSpace(is_full) => self.set_disk_full(is_full),
             Input::FreeBytes(bytes) => self.free_bytes = bytes,
             Input::SessionTime(time) => self.config.session_time = time,
             Input::HandOver { to } => _ = self.hand_over(to),

@@ -56,10 +56,6 @@ impl Node {
         OwnClock { node_id: self.config.node_id, now, wall_us }
     }
 
-    fn is_quorum(&self, ids: &[u64]) -> bool {
-        self.raw.raft.prs().has_quorum(&ids.iter().copied().collect())
-    }
-
     fn agreed_error_us(&self, own: OwnClock, offset: WallOffset) -> Option<i64> {
         let log_us = self.clock.now_us(own.now);
         let cluster_us = log_us.saturating_add_signed(offset.0.saturating_mul(1000));

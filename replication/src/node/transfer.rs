@@ -34,9 +34,9 @@ impl DiskLag {
 
 impl Node {
     /// Records whether the disk is full. A leader that cannot append transfers its leadership.
-    pub(super) fn space(&mut self, none: bool) {
-        self.no_space = none;
-        if none {
+    pub(super) fn set_disk_full(&mut self, is_full: bool) {
+        self.no_space = is_full;
+        if is_full {
             self.hand_over(None);
         }
     }
@@ -63,8 +63,9 @@ impl Node {
         }
         let is_due = self.disk_lag.is_lasting() && !is_planted(Canary::SlowLeaderStays);
         if is_due && self.do_followers_form_majority() && self.hand_over(None) {
+            let lag = self.config.tick * timeout as u32 * LAGGING_TIMEOUTS_MAX;
             tracing::warn!(
-                "this node transfers its leadership, because its disk has been slower than a follower's for seconds. Check the disk"
+                "this node transfers its leadership, because its disk has been slower than a follower's for {lag:.1?}. Check the disk"
             );
             // Raft refuses proposals during a transfer, so one that fails must not be repeated at once.
             self.disk_lag = DiskLag::default();
@@ -75,7 +76,7 @@ impl Node {
     fn do_followers_form_majority(&self) -> bool {
         let timeout = self.config.election_ticks as u64;
         let answered = self.changes.answered.iter().filter(|(_, at)| **at + timeout >= self.ticks);
-        self.raw.raft.prs().has_quorum(&answered.map(|(id, _)| *id).collect())
+        self.is_quorum(&answered.map(|(id, _)| *id).collect::<Vec<_>>())
     }
 
     /// Starts a transfer to the given peer, or to the active voter with the longest log. Returns whether there is such a peer and this

@@ -15,6 +15,8 @@ const TERMS_HEALED_MAX: u64 = 10;
 const FORMED: Duration = Duration::from_secs(2);
 /// What requests wait in a run in which nothing may be left open: longer than anything takes.
 const PATIENT_MS: u64 = 5000;
+/// A disk that is slow for less than this in all never lags long enough for a leadership transfer.
+const TRANSFER_LAG_MS_MIN: u64 = 3000;
 /// Part of the error for a command whose entry a snapshot install has skipped.
 const REPLY_LOST: &str = "its reply was lost when this node caught up by a snapshot";
 
@@ -82,6 +84,17 @@ pub fn check(
     found.into_iter().map(|text| Violation::new("quiet", text)).collect()
 }
 
+/// For how long a leader's disk can be slow at most: the durations of the faults, and of the syncs that outlast them.
+fn slow_ms(plan: &Plan) -> u64 {
+    let duration = |planned: &Planned| match planned.fault {
+        Fault::SlowDisk { node: Target::Follower, .. } => 0,
+        Fault::SlowDisk { ms, .. } if plan.head.abandoned.is_empty() => planned.lasts_ms + ms,
+        Fault::SlowDisk { .. } => TRANSFER_LAG_MS_MIN, // the fault may never end
+        _ => 0,
+    };
+    plan.faults.iter().map(duration).sum()
+}
+
 /// Whether a fault leaves alone whoever leads.
 fn spares_leaders(plan: &Plan, planned: &Planned) -> bool {
     let is_slow = |other: &&Planned| {
@@ -89,9 +102,10 @@ fn spares_leaders(plan: &Plan, planned: &Planned) -> bool {
     };
     match &planned.fault {
         Fault::Cut { node, .. } => *node == Target::Follower,
-        // A leader whose disk is the only slow one transfers its leadership.
+        // A leader whose disk stays slower than a follower's transfers its leadership.
         Fault::SlowDisk { node, .. } => {
             *node == Target::Follower
+                || slow_ms(plan) < TRANSFER_LAG_MS_MIN
                 || plan.faults.iter().filter(is_slow).count() == plan.head.clocks.len()
         }
         Fault::Storm { .. } => true,
@@ -136,6 +150,23 @@ mod tests {
             plan.faults = vec![Planned { number: 1, when: When::At(1), lasts_ms: 1, fault }];
             assert_eq!(!check(&plan, &leads(&[700, 3000]), 0, &[], 0).is_empty(), quiet);
         }
+    }
+
+    /// A slow disk may cause an election only if it can be the leader's, stays slow, and another disk is fast.
+    #[test]
+    fn only_a_lasting_slow_disk_of_a_leader_excuses_an_election() {
+        let is_excused = |nodes: &[Target], lasts_ms| {
+            let slow = |node: &Target| Fault::SlowDisk { node: *node, ms: 1000 };
+            let planned = |fault| Planned { number: 1, when: When::At(1), lasts_ms, fault };
+            let mut plan = plan();
+            plan.faults = nodes.iter().map(slow).map(planned).collect();
+            check(&plan, &leads(&[700, 3000]), 0, &[], 0).is_empty()
+        };
+        assert!(is_excused(&[Target::Leader], 9000));
+        assert!(!is_excused(&[Target::Leader], 1000));
+        assert!(!is_excused(&[Target::Follower], 9000));
+        let all: Vec<_> = (1..=plan().head.clocks.len() as u64).map(Target::Node).collect();
+        assert!(!is_excused(&all, 9000));
     }
 
     /// After the healing a few elections are enough, and their terms are near each other.

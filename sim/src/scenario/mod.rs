@@ -372,7 +372,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "slow-leader",
-        story: "one disk stays slow; if it is the leader's, another node must take over",
+        story: "the leader's disk stays slow; another node must take over",
         plan: slow_leader::plan,
     },
     Scenario {

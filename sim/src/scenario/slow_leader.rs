@@ -1,8 +1,7 @@
-//! One disk becomes slow for good, and its node may be the leader. The other two nodes could serve every client, so a leader with such a
-//! disk must transfer its leadership.
+//! The leader's disk becomes slow for good. The other two nodes could serve every client, so the leader must transfer its leadership.
 
-use super::sketch::{FORMED_MS, Sketch};
-use crate::plan::{Fault, Plan, Target, When};
+use super::sketch::Sketch;
+use crate::plan::{Fault, Plan, Target, Ways, When, Whom};
 use crate::workload::Kind;
 
 pub(super) fn plan(seed: u64) -> Plan {
@@ -10,14 +9,16 @@ pub(super) fn plan(seed: u64) -> Plan {
     sketch.work(&[Kind::Counters]); // many writes stay open, and only counters can be checked then
     let slow = sketch.node();
     sketch.head.abandoned = vec![slow];
+    // An election while the other two cannot reach each other usually makes this node the leader.
+    let [one, other] = [1, 2].map(|by| (slow + by - 1) % 3 + 1);
+    let (node, from) = (Target::Node(one), Whom::Node(other));
+    sketch.add(When::At(1500), 4000, Fault::Cut { node, ways: Ways::Both, from, held: false });
+    let lasts = sketch.draws.between(2000, 2500);
+    sketch.add(When::At(1700), lasts, Fault::Pause { node: Target::Leader });
     // A follower that falls behind then needs entries or a snapshot from the leader's disk.
-    let (follower, lasts) = (Target::Follower, sketch.draws.between(1500, 2500));
-    sketch.add(When::At(FORMED_MS), lasts, Fault::Kill { node: follower });
+    let lasts = sketch.draws.between(1500, 2500);
+    sketch.add(When::At(6000), lasts, Fault::Kill { node: Target::Follower });
     let ms = sketch.draws.between(800, 2000);
-    sketch.add(
-        When::At(FORMED_MS + 1000),
-        60_000,
-        Fault::SlowDisk { node: Target::Node(slow), ms },
-    );
+    sketch.add(When::At(7000), 60_000, Fault::SlowDisk { node: Target::Node(slow), ms });
     sketch.plan()
 }
