@@ -192,6 +192,8 @@ pub(crate) struct Libraries {
     all: BTreeMap<Box<str>, Arc<Library>>,
     /// Names of functions, in lower case, with the libraries that they are of, and their places there.
     functions: BTreeMap<String, (Arc<Library>, usize)>,
+    /// No function has a longer name. It never shrinks, so replicas may differ in it.
+    name_bytes_max: usize,
     bytes: usize,
 }
 
@@ -213,6 +215,9 @@ impl Libraries {
 
     /// A function with its library. Case does not matter, as in Redis.
     pub(crate) fn function(&self, name: &[u8]) -> Option<(&Arc<Library>, &Function)> {
+        if name.len() > self.name_bytes_max {
+            return None; // a client's word may be of any length, and is not worth a copy
+        }
         let name = core::str::from_utf8(name).ok()?.to_ascii_lowercase();
         let (library, at) = self.functions.get(&name)?;
         Some((library, library.functions.get(*at)?))
@@ -240,6 +245,7 @@ impl Libraries {
         if let Some(new) = library {
             self.bytes += new.bytes();
             for (at, function) in new.functions.iter().enumerate() {
+                self.name_bytes_max = self.name_bytes_max.max(function.name.len());
                 self.functions.insert(function.name.to_ascii_lowercase(), (Arc::clone(&new), at));
             }
             self.all.insert(name.into(), new);

@@ -30,7 +30,7 @@ pub const DEFAULT: &[u8] = b"default";
 /// The last argument of an `ACL LOAD` in the log that leaves the passwords of `default` as they are.
 pub const KEEP_PASSWORDS: &[u8] = b"KEEPPASS";
 /// Bytes that all users together may take.
-const BYTES_MAX: usize = 16 << 20;
+pub const BYTES_MAX: usize = 16 << 20;
 /// Estimated bytes of memory per byte of an encoded user.
 const MEMORY_PER_BYTE: usize = 4;
 

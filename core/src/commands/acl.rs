@@ -52,6 +52,9 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let known = tx.users().get(name).map(|user| User::clone(user));
     let mut user = known.unwrap_or_else(|| User::new(all_channels));
     let rules = args.rest();
+    // The name and each rule are copied into the user, and twice more while the user is encoded.
+    let bytes = name.len() + rules.iter().map(|rule| rule.len()).sum::<usize>();
+    tx.view().budget().reserve_each(3, bytes)?;
     let work = user.work_to_set(rules);
     check_excess(1, work, "it has too many rules")?;
     tx.view().work().touch(work);

@@ -269,9 +269,13 @@ fn list<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
             with_code = true;
         } else if pattern.is_none() && args.eat("LIBRARYNAME") {
             let missing = ReplyError::fixed("ERR library name argument was not given");
-            pattern = Some(args.maybe().ok_or(missing)?.to_ascii_lowercase());
+            let word = args.maybe().ok_or(missing)?;
+            view.budget().reserve(word.len())?;
+            pattern = Some(word.to_ascii_lowercase());
         } else {
-            return Err(ReplyError::made([b"ERR Unknown argument ", args.bytes()?].concat()));
+            let word = args.bytes()?;
+            view.budget().reserve(word.len())?;
+            return Err(ReplyError::made([b"ERR Unknown argument ", word].concat()));
         }
     }
     pattern.as_deref().map_or(Ok(()), glob::check)?;

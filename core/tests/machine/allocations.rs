@@ -287,6 +287,23 @@ fn a_long_word_in_place_of_a_keyword_is_not_copied() {
 }
 
 #[test]
+fn copies_of_a_long_pattern_or_rule_are_charged() {
+    let mut bench = Bench::new();
+    bench.reset(&words("none"));
+    let long = "x".repeat(LONG_BYTES);
+    for line in [
+        "FCALL @ 0",
+        "FUNCTION LIST LIBRARYNAME @",
+        "FUNCTION LIST @",
+        "ACL SETUSER resetchannels one +select|@",
+        "ACL SETUSER resetchannels two ~@",
+        "ACL SETUSER resetchannels three @",
+    ] {
+        bench.check(&words(&line.replace('@', &long)), false).expect(line);
+    }
+}
+
+#[test]
 fn a_long_invalid_rule_or_setting_is_refused_without_a_copy() {
     let long = "x".repeat(LONG_BYTES);
     for form in ["*", "+*", "-*", "+@*", "+config|*", "#*", "(*)"] {

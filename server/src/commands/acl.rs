@@ -1,7 +1,7 @@
 //! ACL. Users are part of the replicated state: what changes them goes into the log, in words that the core takes from gateways alone
 //! (`core/src/commands/acl.rs`); all else is answered here. Table first; handlers below in the same order.
 
-use steadfast_core::acl::{DEFAULT, User, Users, hash_of_password, hex};
+use steadfast_core::acl::{BYTES_MAX, DEFAULT, User, Users, hash_of_password, hex};
 use steadfast_core::commands::{
     Arity, Categories, CommandSpec, Docs, Family, Flags, Group, Keys, wrong_arity,
 };
@@ -329,6 +329,11 @@ fn setuser(config: &Config, argv: &[&[u8]]) -> Result<Words> {
     let Some(name) = argv.get(2) else { return Err(wrong_arity("acl|setuser")) };
     if !Users::is_name(name) {
         let text = "ERR Usernames can't contain spaces or null characters";
+        return Err(ReplyError::fixed(text));
+    }
+    // The copies below are outside of any budget.
+    if argv.iter().map(|word| word.len()).sum::<usize>() > BYTES_MAX {
+        let text = "ERR the ACL rules are too long: all users together may take 16 MiB. Nothing was changed";
         return Err(ReplyError::fixed(text));
     }
     let rules = argv.get(3..).unwrap_or_default();

@@ -509,3 +509,12 @@ test_on_node_and_redis!(
     default_has_the_password_of_the_node,
     connections_end_with_their_users,
 );
+
+/// Rules that could never be stored are refused before the node copies them, and the error does not repeat them.
+#[test]
+fn rules_beyond_the_limit_of_all_users_are_refused_at_once() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let error = node.client().refused(&["ACL", "SETUSER", "big", &"x".repeat(17 << 20)]);
+    assert!(error.starts_with("ERR the ACL rules are too long"), "{error:.100}");
+}
