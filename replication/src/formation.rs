@@ -16,6 +16,9 @@ use steadfast_core::mark::{self, Mark};
 use crate::roster::Roster;
 use crate::secret::HOW_TO_PROVIDE;
 
+/// Part of the message of a node that has lost its disk, by which `steadfast cluster status` recognizes such a node.
+pub const DISK_IS_LOST: &str = "this disk is empty or was replaced";
+
 /// A member of the initial list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
@@ -405,8 +408,8 @@ impl Forming {
             Exclusion::Replaced => {
                 mark::reached(Mark::WipedNodeRefused);
                 format!(
-                    "node {peer} belongs to a cluster that knows this node {own} with another disk: this disk is empty or was \
-                     replaced, and must not vote in its old name. Bring the old data directory back, or replace node {own} by one \
+                    "node {peer} belongs to a cluster that knows this node {own} with another disk: {DISK_IS_LOST}, \
+                     and must not vote in its old name. Bring the old data directory back, or replace node {own} by one \
                      with a new id (steadfast cluster replace)"
                 )
             }

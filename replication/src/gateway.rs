@@ -19,6 +19,7 @@ use crate::durations::Durations;
 use crate::formation::Member;
 use crate::ports::Clock;
 pub use crate::roster::{Goal, HOST_BYTES_MAX};
+use crate::secret::HOW_TO_PROVIDE;
 pub use crate::storage::{Piece, Reading};
 
 /// Capacity of both channels, in messages. Larger than all that the protocol lets be under way at once: the parts of one request
@@ -273,6 +274,8 @@ pub struct Status {
     last_leader_id: AtomicU64,
     /// The peers to which a link is up.
     connected: std::sync::Mutex<BTreeSet<u64>>,
+    /// Peers that have rejected this node's cluster secret since their link was last up.
+    rejecting: std::sync::Mutex<BTreeSet<u64>>,
     waiting: std::sync::Mutex<String>,
     members: std::sync::Mutex<(Vec<KnownMember>, Vec<u64>)>,
     tickets: AtomicU64,
@@ -477,6 +480,9 @@ impl Status {
 
     /// Publishes it.
     pub fn set_connected(&self, peer: u64, up: bool) {
+        if up && let Ok(mut rejecting) = self.rejecting.lock() {
+            rejecting.remove(&peer);
+        }
         if let Ok(mut connected) = self.connected.lock() {
             if up {
                 connected.insert(peer)
@@ -484,6 +490,35 @@ impl Status {
                 connected.remove(&peer)
             };
         }
+    }
+
+    /// Records that a member has rejected this node's cluster secret.
+    pub(crate) fn note_rejected_secret(&self, peer: u64) {
+        if let Ok(mut rejecting) = self.rejecting.lock() {
+            rejecting.insert(peer);
+        }
+    }
+
+    /// The reason and the remedy, if this node has no link to a majority and a voter has rejected its secret.
+    fn secret_problem(&self) -> Option<String> {
+        let rejecting = self.rejecting.lock().ok()?.clone();
+        if rejecting.is_empty() {
+            return None;
+        }
+        let voters = self.members().into_iter().filter(|member| member.votes);
+        let (linked, unlinked): (Vec<u64>, Vec<u64>) =
+            voters.map(|member| member.id).partition(|id| self.is_connected(*id));
+        // This node is among the unlinked voters, and counts towards its own majority.
+        let lacks_majority = linked.len() + 2 <= unlinked.len();
+        let ids: Vec<String> =
+            unlinked.iter().filter(|id| rejecting.contains(id)).map(u64::to_string).collect();
+        (lacks_majority && !ids.is_empty()).then(|| {
+            format!(
+                "this node can't reach a majority, and node {} rejected its cluster secret. If this node's secret is the wrong one, \
+                 {HOW_TO_PROVIDE}",
+                ids.join(" and node ")
+            )
+        })
     }
 
     /// Only these are peers now: the others have no link any more.
@@ -532,7 +567,8 @@ impl Status {
 
     /// Why this node cannot serve yet, for people (empty if nothing is amiss).
     pub fn waiting(&self) -> String {
-        self.waiting.lock().map(|text| text.clone()).unwrap_or_default()
+        self.secret_problem()
+            .unwrap_or_else(|| self.waiting.lock().map(|text| text.clone()).unwrap_or_default())
     }
 
     /// Publishes it; answers whether it is another reason than before.

@@ -143,6 +143,9 @@ impl<N: Net, C: Clock> Running<N, C> {
             self.dial();
             return Ok(());
         }
+        if was_dialled && matches!(claim, Claim::InCluster { .. }) {
+            self.status.note_rejected_secret(peer);
+        }
         // A node that lost a generated secret with its disk cannot verify the members of its old cluster, and must not serve beside them.
         let may_have_lost_its_disk = self.standing.has_founded
             && self.standing.configured_secret.is_empty()

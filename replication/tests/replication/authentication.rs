@@ -374,6 +374,32 @@ fn a_secret_is_rotated_by_two_rolling_restarts() {
     });
 }
 
+/// The member without a majority names the secret as the cause. Those with a majority do not, and neither does it once its links are up.
+#[test]
+fn a_member_with_a_wrong_secret_says_so() {
+    run(async {
+        let net = MemoryNet::new();
+        let mut nodes = generated(&net).await;
+        let right = stored(&nodes[0]).secret.reveal();
+        restart(&net, &mut nodes, 2, "other").await;
+        let says_why =
+            || nodes[2].status.waiting().contains("node 1 and node 2 rejected its cluster secret");
+        wait_for("it says why", says_why).await;
+        sleep(TIMEOUT).await;
+        assert!(nodes[2].status.waiting().contains("--cluster-secret-file"));
+        assert!(nodes[..2].iter().all(|node| node.status.waiting().is_empty()));
+        for at in 0..2 {
+            restart(&net, &mut nodes, at, &format!("other\n{right}")).await;
+        }
+        all_serve(&nodes).await;
+        net.cut(3, 1);
+        net.cut(3, 2);
+        let is_cut_off = || !nodes[2].status.is_connected(1) && !nodes[2].status.is_connected(2);
+        wait_for("its links are down", is_cut_off).await;
+        assert_eq!(nodes[2].status.waiting(), "");
+    });
+}
+
 /// Nothing forms while only some nodes have a configured secret, and no id is used up by that.
 #[test]
 fn nodes_with_different_secrets_form_no_cluster() {

@@ -179,7 +179,13 @@ fn named(args: &ClusterArgs) -> Result<(Link, Report), String> {
 }
 
 fn tells_nothing(args: &ClusterArgs, why: &io::Error) -> String {
-    format!("{} does not say who the nodes are: {why}", address(&args.node.host, args.node.port))
+    let (node, why) = (address(&args.node.host, args.node.port), why.to_string());
+    match reason_of_loading(&why) {
+        Some(reason) => format!(
+            "{node} does not serve, and accepts no login until it does: {reason}. Ask another node about the cluster."
+        ),
+        None => format!("{node} does not say who the nodes are: {why}"),
+    }
 }
 
 /// The nodes by the one that was named, in the order of their ids.

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
+use steadfast_replication::formation::DISK_IS_LOST;
 
 use super::look::{self, NO_REPORT, Report, Seen};
 use crate::cli::ClusterArgs;
@@ -86,6 +87,9 @@ fn table(nodes: &[Seen], states: &[NodeState]) -> String {
                 let (role, behind) = (role(report), newest(nodes) - applied);
                 let digest = digest.get(..8).unwrap_or(digest);
                 format!("{role:<11}{term:<8}{applied:<12}{behind:<9}{digest}")
+            }
+            Err(why) if look::reason_of_loading(&why.to_string()).is_some() => {
+                "no details: it accepts no login until it serves".to_owned()
             }
             Err(why) => format!("does not answer: {why}"),
         };
@@ -192,6 +196,7 @@ fn state(
         }
         Err(why) => {
             return match look::reason_of_loading(&why.to_string()) {
+                Some(reason) if reason.contains(DISK_IS_LOST) => problem("not-joined", reason),
                 Some(reason) => problem("not-serving", reason),
                 None => problem("down", &format!("it does not answer: {why}")),
             };

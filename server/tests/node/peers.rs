@@ -237,6 +237,13 @@ fn status_with_a_password_reports_a_member_that_does_not_serve() {
         let (code, json, _) = tool(cluster.nodes[0].port, &["status", "--json", "-a", "secret"]);
         let status: Value = serde_json::from_str(&json).expect("the output is JSON");
         let says_why = status["problems"].to_string().contains("steadfast cluster replace");
-        (code == 1 && status["nodes"][2]["state"] == "not-serving" && says_why).then_some(())
+        (code == 1 && status["nodes"][2]["state"] == "not-joined" && says_why).then_some(())
     });
+    for (asked, expected) in [(0, 1), (2, 3)] {
+        wait_for("the text gives the reason once, and not as an error reply", || {
+            let (code, text, _) = tool(cluster.nodes[asked].port, &["status", "-a", "secret"]);
+            let says_why = text.matches("steadfast cluster replace").count() == 1;
+            (code == expected && says_why && !text.contains("LOADING")).then_some(())
+        });
+    }
 }
