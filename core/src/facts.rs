@@ -94,6 +94,11 @@ impl StateMachine {
         self.keyspace.changes
     }
 
+    /// How often FLUSHALL has run since this replica was created or restored, even if it was rolled back. Replicas do not agree on it.
+    pub const fn flushes(&self) -> u64 {
+        self.keyspace.flushes
+    }
+
     /// The cluster's identity; 0 before bootstrap.
     pub const fn cluster_id(&self) -> u128 {
         self.cluster_id

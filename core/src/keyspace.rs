@@ -99,6 +99,8 @@ pub(crate) struct Keyspace {
     pub(crate) revision: u64,
     /// Changes of keys and function libraries since this replica was created or restored. Not part of the state.
     pub(crate) changes: u64,
+    /// How often all databases were flushed in that time. Not part of the state.
+    pub(crate) flushes: u64,
     /// Whether the command being applied has raised the revision.
     touched: bool,
     /// The first revision of the running request, or of the script that runs in it; `u64::MAX` until that changes something.
@@ -272,6 +274,7 @@ impl Keyspace {
             hash_key: [0, 0],
             revision: 0,
             changes: 0,
+            flushes: 0,
             touched: false,
             first_revision: u64::MAX,
             committed_revision: 0,
@@ -715,6 +718,7 @@ impl Keyspace {
     }
 
     pub(crate) fn flush_all(&mut self) {
+        self.flushes += 1;
         self.tell_all_changed();
         let in_use: Vec<usize> = self.databases.in_use().collect();
         in_use.into_iter().for_each(|db| self.flush(db));

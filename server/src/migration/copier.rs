@@ -54,8 +54,8 @@ pub(super) struct Copier<S> {
     /// What a backup holds beside keys, if that is wanted.
     pub(super) shared: Option<Shared>,
     deadlines: Deadlines,
-    /// Whether what the node holds goes as soon as there is something to take its place.
-    empties: bool,
+    /// The databases that are flushed as soon as there is something to take the place of their keys.
+    to_flush: Vec<u64>,
     /// Keys that the node had evicted before.
     evicted: u64,
     /// The database that the source has selected, and the one that the target has.
@@ -73,7 +73,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             tally: Tally::default(),
             shared: None,
             deadlines: if puts_off { Deadlines::PutOff } else { Deadlines::Stay },
-            empties: false,
+            to_flush: Vec::new(),
             evicted: 0,
             db: 0,
             selected: 0,
@@ -142,10 +142,13 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         }
         let mut keys = 0;
         for db in 0..self.databases {
-            keys += self.size_of(db).await?;
+            let size = self.size_of(db).await?;
+            keys += size;
+            if size > 0 {
+                self.to_flush.push(db);
+            }
         }
-        self.empties = keys > 0;
-        if self.empties && before == Before::MustBeEmpty {
+        if keys > 0 && before == Before::MustBeEmpty {
             return Err(format!(
                 "the node that is written to holds {keys} keys, and nothing was changed. If they are what an earlier import has left, or \
                  are not needed, say --empty-first: all of them are deleted first"
@@ -155,8 +158,13 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     async fn empty(&mut self) -> Result<(), String> {
-        if std::mem::take(&mut self.empties) {
-            self.ask_ok(&[b"FLUSHALL"]).await?;
+        if !self.to_flush.is_empty() {
+            // With `save` rules, FLUSHALL would overwrite the node's dump.rdb, which may be the file that is being restored.
+            for db in std::mem::take(&mut self.to_flush) {
+                self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
+                self.selected = db;
+                self.ask_ok(&[b"FLUSHDB"]).await?;
+            }
             self.ask_ok(&[b"FUNCTION", b"FLUSH"]).await?;
             self.tally.has_emptied = true;
         }

@@ -138,7 +138,7 @@ pub(super) fn loaded_into_memory(config: &Config, known: &KnownFiles) -> Option<
     let has_log = own_files(known.dir()).next().is_some();
     if has_log {
         tracing::warn!(
-            "{} holds the data of a durable node. They are neither read nor changed; a start with --appendonly yes uses them again",
+            "{} holds the log of a durable node. It is neither read nor changed; a start with --appendonly yes uses it again",
             config.dir
         );
     }
@@ -149,19 +149,17 @@ pub(super) fn loaded_into_memory(config: &Config, known: &KnownFiles) -> Option<
         );
     }
     let path = Some(known.dir().join(&names.rdb)).filter(|path| path.is_file())?;
-    let is_of_log =
-        has_log && !matches!(known.rdb_status(&names.rdb), None | Some(FileStatus::Replaced));
     if config.import_redis == Import::No {
         tracing::warn!("{} is not loaded (--import-redis no)", path.display());
-    } else if is_of_log {
+        return None;
+    }
+    if has_log {
         tracing::warn!(
-            "{} is not loaded, because it belongs to the durable node and may be older than its log",
+            "{} is loaded, and may be older than the durable node's log. To start empty, use --import-redis no",
             path.display()
         );
-    } else {
-        return Some(Files::rdb(&path));
     }
-    None
+    Some(Files::rdb(&path))
 }
 
 /// Warns if Redis, whose default `dir` is the working directory, would load an RDB file that this node does not look at.

@@ -1,4 +1,4 @@
-//! SAVE, BGSAVE, `save` rules and the save at a shutdown: when a node writes the RDB file `dbfilename`, and what it reports about that.
+//! SAVE, BGSAVE, `save` rules, FLUSHALL and shutdowns: when a node writes the RDB file `dbfilename`, and what it reports about that.
 //!
 //! A save requests a snapshot, and gets a copy of the snapshot's bytes as they are encoded (`snapshot_copies.rs`). A thread converts them
 //! and writes the file (`file.rs`). See `docs/decisions/2026-12-26-dump-rdb-is-written-and-recognized.md`.
@@ -51,6 +51,8 @@ pub struct RdbSaves {
     saved_changes: Option<u64>,
     /// Whether the file may lack changes that were not counted, because they came before the start or with a leader's snapshot.
     may_be_stale: bool,
+    /// [`StateMachine::flushes`] up to the last FLUSHALL that needs no further save.
+    handled_flushes: u64,
     /// The numbers of keys that the start has loaded from Redis's files, and that had expired.
     loaded_keys: (u64, u64),
     /// Whether SHUTDOWN had the option SAVE or NOSAVE.
@@ -62,8 +64,18 @@ pub struct RdbSaves {
 struct Save {
     began: Duration,
     attempts: u32,
-    is_for_shutdown: bool,
+    cause: Cause,
     stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    CommandOrRule,
+    /// Redis has finished this save when FLUSHALL replies, so a SAVE or BGSAVE must not be refused because of it, and is queued.
+    Flush {
+        has_queued_save: bool,
+    },
+    Shutdown,
 }
 
 #[derive(Debug)]
@@ -97,6 +109,7 @@ impl RdbSaves {
             last_success: (started, started_ms),
             saved_changes: None,
             may_be_stale: false,
+            handled_flushes: 0,
             loaded_keys: (0, 0),
             shutdown_option: None,
             has_handled_shutdown: false,
@@ -110,18 +123,21 @@ impl RdbSaves {
     /// Counts changes from this state on, which the node has recovered at its start.
     pub(crate) fn start_counting(&mut self, state: &StateMachine) {
         self.saved_changes = Some(state.changes());
+        self.handled_flushes = state.flushes();
         self.may_be_stale = state.changes() > 0 || self.may_be_stale;
     }
 
     /// Counts changes from this state on, which the node has imported at its start.
     pub(crate) fn note_import(&mut self, state: &StateMachine, loaded: u64, expired: u64) {
         (self.saved_changes, self.may_be_stale) = (Some(state.changes()), false);
+        self.handled_flushes = state.flushes();
         self.loaded_keys = (loaded, expired);
     }
 
     /// Records that a snapshot has replaced the state, and with it the counter of changes.
     pub(crate) fn note_new_state(&mut self, state: &StateMachine) {
         self.saved_changes = self.saved_changes.map(|_| state.changes());
+        self.handled_flushes = state.flushes();
         self.may_be_stale = true;
         if let Some(Save { stage: Stage::Writing { changes, .. }, .. }) = &mut self.current {
             *changes = state.changes();
@@ -193,9 +209,24 @@ impl RdbSaves {
         !is_delayed && rules.iter().any(|rule| changes >= rule.changes && elapsed >= rule.after)
     }
 
-    fn begin(&mut self, now: Duration, is_for_shutdown: bool, stage: Stage) {
+    /// Why a save is to begin now, if one is. As in Redis, FLUSHALL is saved at once if there is any rule.
+    fn take_cause(
+        &mut self,
+        rules: &[SaveRule],
+        state: &StateMachine,
+        now: Duration,
+    ) -> Option<Cause> {
+        let was_flushed =
+            std::mem::replace(&mut self.handled_flushes, state.flushes()) < state.flushes();
+        if was_flushed && !rules.is_empty() {
+            return Some(Cause::Flush { has_queued_save: false });
+        }
+        self.is_due(rules, state, now).then_some(Cause::CommandOrRule)
+    }
+
+    fn begin(&mut self, now: Duration, cause: Cause, stage: Stage) {
         self.begun += 1;
-        self.current = Some(Save { began: now, attempts: 0, is_for_shutdown, stage });
+        self.current = Some(Save { began: now, attempts: 0, cause, stage });
     }
 }
 
@@ -205,26 +236,36 @@ impl<C: Clock> Shell<C> {
     /// # Errors
     /// A save is in progress.
     pub(crate) fn begin_rdb_save(&mut self) -> Result<u64, ReplyError> {
-        if self.rdb_saves.current.is_some() {
-            return Err(refusal::SAVING_ALREADY);
+        match self.rdb_saves.current.as_mut().map(|save| &mut save.cause) {
+            None => Ok(self.begin_requested_save()),
+            Some(Cause::Flush { has_queued_save }) if !*has_queued_save => {
+                *has_queued_save = true;
+                Ok(self.rdb_saves.begun + 1)
+            }
+            Some(_) => Err(refusal::SAVING_ALREADY),
         }
+    }
+
+    fn begin_requested_save(&mut self) -> u64 {
         let index = self.index_at_once(Consistency::Linearizable);
         let target = index.map_or_else(|| Target::Round(self.rounds.request()), Target::Index);
         let stage = Stage::CatchingUp { target, deadline: self.deadline() };
-        self.rdb_saves.begin(self.clock.monotonic(), false, stage);
+        self.rdb_saves.begin(self.clock.monotonic(), Cause::CommandOrRule, stage);
         self.begin_read_round();
         self.catch_up_for_save(target, self.deadline());
         self.end_rest();
-        Ok(self.rdb_saves.begun)
+        self.rdb_saves.begun
     }
 
-    /// Moves the save in progress on, or begins one if a `save` rule is due.
+    /// Moves the save in progress on, or begins one if the `save` rules ask for it.
     pub(crate) fn advance_rdb_save(&mut self, now: Duration) {
         let Some(save) = &self.rdb_saves.current else {
             let rules = self.config.persistence.save_rules();
-            if self.can_save() && !self.closing && self.rdb_saves.is_due(rules, &self.machine, now)
+            if self.can_save()
+                && !self.closing
+                && let Some(cause) = self.rdb_saves.take_cause(rules, &self.machine, now)
             {
-                self.begin_automatic_save(false);
+                self.begin_automatic_save(cause);
             }
             return;
         };
@@ -251,10 +292,10 @@ impl<C: Clock> Shell<C> {
         self.is_serving() && self.restore.is_none() && self.check_state_health().is_ok()
     }
 
-    fn begin_automatic_save(&mut self, is_for_shutdown: bool) {
+    fn begin_automatic_save(&mut self, cause: Cause) {
         let now = self.clock.monotonic();
         let stage = Stage::AwaitingSnapshot { deadline: now + SNAPSHOT_WAIT_MAX };
-        self.rdb_saves.begin(now, is_for_shutdown, stage);
+        self.rdb_saves.begin(now, cause, stage);
         self.save();
     }
 
@@ -308,11 +349,12 @@ impl<C: Clock> Shell<C> {
             name: self.config.persistence.rdb_name().to_owned(),
             reads,
             free_bytes_min: if self.config.persistence.is_off() { 0 } else { log_bytes },
-            keeps_unknown_file: save.is_for_shutdown && !self.config.persistence.is_off(),
+            keeps_unknown_file: save.cause == Cause::Shutdown && !self.config.persistence.is_off(),
         };
         let (sender, result) = channel();
         save.attempts += 1;
         save.stage = Stage::Writing { index, changes: self.machine.changes(), result };
+        self.rdb_saves.handled_flushes = self.machine.flushes();
         // Without a directory or a thread the sender is dropped, which fails the save.
         let Some(directory) = self.rdb_saves.directory.clone() else { return };
         let snapshot = self.snapshot_copies.add_for_file();
@@ -353,6 +395,7 @@ impl<C: Clock> Shell<C> {
         let Some(save) = saves.current.take() else { return };
         let path = format!("{}/{}", self.config.dir, self.config.persistence.rdb_name());
         let error = result.err().map(|why| format!("cannot write {path}: {why}"));
+        let has_queued_save = save.cause == Cause::Flush { has_queued_save: true };
         if let Some(error) = &error {
             tracing::error!(
                 "{error}. The previous file, if any, and the node's data are unchanged"
@@ -360,13 +403,19 @@ impl<C: Clock> Shell<C> {
         } else if let Stage::Writing { changes, .. } = save.stage {
             tracing::info!("DB saved on disk: {path}"); // begins with Redis's words, which scripts wait for
             (saves.saved_changes, saves.may_be_stale) = (Some(changes), false);
-            saves.last_success = (now, self.clock.wall_ms());
+            // A client that waits for LASTSAVE to change means the queued save.
+            if !has_queued_save {
+                saves.last_success = (now, self.clock.wall_ms());
+            }
             saves.succeeded += 1;
         }
         saves.last_attempt = Some((now, now.saturating_sub(save.began), error.clone()));
+        if has_queued_save {
+            self.begin_requested_save();
+        }
         self.look_at_awaited(false);
         if let Some(error) =
-            error.filter(|_| save.is_for_shutdown && self.config.persistence.is_off())
+            error.filter(|_| save.cause == Cause::Shutdown && self.config.persistence.is_off())
         {
             self.stop(Err(format!("{error}. This node had no persistence, so its data are lost")));
         }
@@ -395,7 +444,7 @@ impl<C: Clock> Shell<C> {
         }
         tracing::info!("Saving the final RDB snapshot before exiting.");
         self.send(Intake::HandOver { to: None }); // clients that follow the leader need not wait for the save
-        self.begin_automatic_save(true);
+        self.begin_automatic_save(Cause::Shutdown);
         true
     }
 }

@@ -5,7 +5,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::harness::{Node, TempDir, said, steadfast};
+use steadfast_core::reply::Reply;
+
+use crate::harness::{Node, TempDir, said, steadfast, wait_for};
 use crate::rdb_saves::{contains, expect};
 use crate::rdb_starts::next_token;
 use crate::three_nodes::Cluster;
@@ -55,16 +57,27 @@ fn only_a_save_creates_the_directory() {
     assert_eq!(mode & 0o077, 0);
 }
 
-/// The files of a durable node, including its `dump.rdb`, are neither loaded nor changed. Either flag alone leaves a node durable.
+/// A durable node's `dump.rdb` is loaded with a warning, its log is not, and no file changes. Either flag alone leaves a node durable.
 #[test]
 fn it_leaves_existing_files_alone() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &[]);
-    expect(&mut node.client(), &[("SET key durable", "OK"), ("SAVE", "OK")]);
+    expect(
+        &mut node.client(),
+        &[("SET key saved", "OK"), ("SAVE", "OK"), ("SET key durable", "OK")],
+    );
     node.kill();
     let before = files(dir.path());
-    node.restart_once_with(&OFF);
-    expect(&mut node.client(), &[("DBSIZE", "0"), ("SET key volatile", "OK")]);
+    node.restart_once_with(&[&OFF[..], &["--import-redis", "no"]].concat());
+    expect(&mut node.client(), &[("DBSIZE", "0")]);
+    node.kill();
+    let logs = TempDir::new();
+    let log = logs.path().join("log");
+    node.restart_once_with(&[&OFF[..], &["--logfile", &log.display().to_string()]].concat());
+    expect(&mut node.client(), &[("GET key", "saved"), ("SET key volatile", "OK")]);
+    wait_for("it warns", || {
+        contains(&log, "may be older than the durable node's log").then_some(())
+    });
     node.signal("TERM");
     assert_eq!(node.exit_code(), Some(0));
     assert!(files(dir.path()) == before);
@@ -73,6 +86,23 @@ fn it_leaves_existing_files_alone() {
         expect(&mut node.client(), &[("GET key", "durable")]);
         node.kill();
     }
+}
+
+/// With `save` rules, FLUSHALL is saved although no rule is due, so a restart does not bring the keys back.
+#[test]
+fn flushed_keys_do_not_return() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &OFF);
+    let mut client = node.client();
+    assert_eq!(
+        client.call(&["CONFIG", "SET", "save", "900 1"]).expect("the node serves"),
+        Reply::Ok
+    );
+    expect(&mut client, &[("SET key flushed", "OK"), ("SAVE", "OK"), ("FLUSHALL", "OK")]);
+    wait_for("it saves", || (!contains(&dir.path().join("dump.rdb"), "flushed")).then_some(()));
+    node.kill();
+    node.restart();
+    expect(&mut node.client(), &[("DBSIZE", "0")]);
 }
 
 /// SAVE keeps the `dump.rdb` of a durable node, and later saves and restarts leave that copy alone.

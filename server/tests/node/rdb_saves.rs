@@ -5,7 +5,7 @@ use std::path::Path;
 
 use steadfast_core::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, heard, said, wait_for};
+use crate::harness::{Client, Node, TempDir, heard, said, steadfast, wait_for};
 use crate::migration::rdb;
 use crate::reference::Redis;
 use crate::three_nodes::Cluster;
@@ -157,6 +157,40 @@ fn save_rules_write_the_file() {
     node.kill();
     node.restart_once_with(&["--save", "1", "1"]);
     wait_for("the rule saves after the crash", || contains(&file, "second").then_some(()));
+}
+
+/// With a rule, FLUSHALL saves at once, also from a script. A SAVE is not refused because of that save, and has the later writes.
+#[test]
+fn flushall_saves_if_there_are_rules() {
+    let dir = TempDir::new();
+    let file = dir.path().join("dump.rdb");
+    let node = Node::start(dir.path(), &["--save", "900", "1000000"]);
+    let mut client = node.client();
+    for flush in [&["FLUSHALL"][..], &["EVAL", "return redis.call('FLUSHALL')", "0"]] {
+        expect(&mut client, &[("SET key flushed", "OK"), ("SAVE", "OK")]);
+        assert!(contains(&file, "flushed"));
+        client.call(flush).expect("the node serves");
+        wait_for("it saves", || (!contains(&file, "flushed")).then_some(()));
+    }
+    expect(&mut client, &[("SET key later", "OK"), ("SAVE", "OK")]);
+    assert!(contains(&file, "later"));
+}
+
+/// A restore empties the node without FLUSHALL, whose save would overwrite the backup.
+#[test]
+fn a_restore_does_not_overwrite_its_own_file() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &["--save", "900", "1000000"]);
+    let mut client = node.client();
+    expect(
+        &mut client,
+        &[("SET key saved", "OK"), ("SAVE", "OK"), ("SELECT 3", "OK"), ("SET other 1", "OK")],
+    );
+    let (file, port) = (dir.path().join("dump.rdb").display().to_string(), node.port.to_string());
+    let output = steadfast(&["restore", &file, "--port", &port, "--empty-first"]).output();
+    assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    expect(&mut client, &[("DBSIZE", "0"), ("SELECT 0", "OK"), ("GET key", "saved")]);
+    assert_eq!((node.info("cmdstat_flushall"), field(&node, "rdb_saves")), (None, "1".to_owned()));
 }
 
 /// A shutdown writes the file exactly when Redis would.
