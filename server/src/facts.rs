@@ -20,6 +20,7 @@ use crate::client::Client;
 use crate::commands::NodeFacts;
 use crate::config::Config;
 use crate::figures::Figures;
+use crate::listeners::ListenError;
 use crate::permission::Credential;
 use crate::process::Process;
 use crate::rdb_save::RdbSaves;
@@ -179,12 +180,12 @@ impl<C: Clock> NodeFacts for Shell<C> {
         self.refuse_password(session, user);
     }
 
-    fn configure(&mut self, config: Config) -> Result<(), String> {
+    fn configure(&mut self, config: Config) -> Result<(), ListenError> {
         Self::configure(self, config)
     }
 
     fn note_file_saved(&mut self) {
-        self.note_files_synchronized();
+        self.note_files_synchronized(true);
     }
 
     fn machine(&self) -> &StateMachine {

@@ -1,6 +1,8 @@
 //! Where clients come in: TCP ports, one for TLS, a Unix socket. What they are the network knows (`Listeners`); the connections that come
 //! by them are served alike.
 
+mod set;
+
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -9,10 +11,10 @@ use std::time::Duration;
 
 use steadfast_core::canary::{Canary, is_planted};
 use steadfast_replication::ports::{Clock, Net};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::busy::Busy;
+pub use self::set::ListenError;
+pub(crate) use self::set::{Reconfigure, spawn};
 use crate::config::{Config, TlsSettings, address};
 use crate::connection::ConnectionSet;
 use crate::run::RunError;
@@ -26,11 +28,12 @@ const NO_SUCH_FAMILY: i32 = 97;
 
 /// Puts what was read in force.
 pub type Renewal = Box<dyn FnOnce()>;
-/// `Listeners::read_tls`, of whichever network there is.
-pub(crate) type ReadsTls = Box<dyn Fn(&TlsSettings) -> Result<Renewal, String>>;
 
 /// Accepts a waiting connection without the event loop, or fails with `WouldBlock`.
 pub type Acceptor<S> = Box<dyn Fn() -> io::Result<(S, SocketAddr)>>;
+
+/// What a script that blocks the event loop needs in order to accept from a listener.
+pub(crate) type DirectListener<S> = (ListenerKind, Acceptor<S>);
 
 /// What clients' network has besides plain TCP. One may have none of it, as the simulator's: then nothing here is asked of it.
 pub trait Listeners: Net {
@@ -41,6 +44,13 @@ pub trait Listeners: Net {
         _port: u16,
     ) -> impl Future<Output = io::Result<Self::Listener>> {
         std::future::ready(Err(io::ErrorKind::Unsupported.into()))
+    }
+    /// Like `bind` or `bind_tls`, but without the event loop, for CONFIG SET. It blocks while it resolves a host name.
+    ///
+    /// # Errors
+    /// The system's reason why it cannot listen there.
+    fn bind_now(&self, _host: &str, _port: u16, _speaks_tls: bool) -> io::Result<Self::Listener> {
+        Err(io::ErrorKind::Unsupported.into())
     }
     /// A Unix socket at this path, with these permissions from its beginning; 0 leaves them to the umask. It goes with the listener. The
     /// address of what is accepted there says nothing.
@@ -82,10 +92,45 @@ pub trait Listeners: Net {
 pub(crate) struct Entrance<L> {
     listener: L,
     kind: ListenerKind,
+    /// `None` for the Unix socket.
+    endpoint: Option<Endpoint>,
+}
+
+/// A TCP address at which the settings make a node listen.
+#[derive(Clone, PartialEq, Eq)]
+struct Endpoint {
+    host: String,
+    port: u16,
+    /// Whether this machine may lack the host.
+    is_optional: bool,
+    kind: ListenerKind,
+}
+
+impl Endpoint {
+    fn all(config: &Config) -> Vec<Self> {
+        // Where there is no plain port the sentinel's is none either.
+        let only_tls = config.port == 0 && config.tls.port > 0;
+        let ports = [
+            (config.port, false, false),
+            (config.tls.port, false, true),
+            (config.sentinel_port, true, only_tls),
+        ];
+        let at_each_host = |(port, at_sentinel, speaks_tls)| {
+            config.hosts().map(move |(host, is_optional)| {
+                let kind = ListenerKind { at_sentinel, speaks_tls, path: None };
+                Self { host: host.to_owned(), port, is_optional, kind }
+            })
+        };
+        ports.into_iter().filter(|(port, ..)| *port > 0).flat_map(at_each_host).collect()
+    }
+
+    fn with<L>(&self, listener: L) -> Entrance<L> {
+        Entrance { listener, kind: self.kind.clone(), endpoint: Some(self.clone()) }
+    }
 }
 
 /// What all connections of one listener have in common.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ListenerKind {
     at_sentinel: bool,
     speaks_tls: bool,
@@ -125,24 +170,13 @@ pub(crate) async fn open<N: Listeners>(
     config: &Config,
 ) -> Result<Vec<Entrance<N::Listener>>, RunError> {
     let mut entrances = Vec::new();
-    // Where there is no plain port the sentinel's is none either.
-    let only_tls = config.port == 0 && config.tls.port > 0;
-    for (port, at_sentinel, speaks_tls) in [
-        (config.port, false, false),
-        (config.tls.port, false, true),
-        (config.sentinel_port, true, only_tls),
-    ] {
-        if port == 0 {
-            continue;
-        }
-        let settings = "--port, --tls-port or --bind";
-        let bound = bind(config.hosts(), port, settings, async |host: &str| {
+    for endpoint in Endpoint::all(config) {
+        let (port, speaks_tls) = (endpoint.port, endpoint.kind.speaks_tls);
+        let hosts = std::iter::once((endpoint.host.as_str(), endpoint.is_optional));
+        let bound = bind(hosts, port, "--port, --tls-port or --bind", async |host: &str| {
             if speaks_tls { net.bind_tls(host, port).await } else { net.bind(host, port).await }
         });
-        entrances.extend(bound.await?.into_iter().map(|listener| Entrance {
-            listener,
-            kind: ListenerKind { at_sentinel, speaks_tls, path: None },
-        }));
+        entrances.extend(bound.await?.into_iter().map(|listener| endpoint.with(listener)));
     }
     if !config.unixsocket.is_empty() {
         let path: Rc<str> = config.unixsocket.as_str().into();
@@ -153,7 +187,7 @@ pub(crate) async fn open<N: Listeners>(
             source,
         })?;
         let kind = ListenerKind { at_sentinel: false, speaks_tls: false, path: Some(path) };
-        entrances.push(Entrance { listener, kind });
+        entrances.push(Entrance { listener, kind, endpoint: None });
     }
     Ok(entrances)
 }
@@ -187,27 +221,13 @@ fn is_missing(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(NO_SUCH_FAMILY)
 }
 
-/// Starts a task for each listener, and lets the shell serve the listeners and their connections during long scripts.
-pub(crate) fn spawn<N: Listeners, C: Clock>(
-    tasks: &mut JoinSet<()>,
-    shell: &SharedShell<C>,
-    net: &N,
-    listeners: Vec<Entrance<N::Listener>>,
-) {
-    let acceptors = listeners.iter().map(|it| (it.kind.clone(), net.acceptor(&it.listener)));
-    let connections = Rc::new(ConnectionSet::new(net.clone(), shell, acceptors.collect()));
-    shell.borrow_mut().busy = Busy::new(connections.clone());
-    for listener in listeners {
-        tasks.spawn_local(accept(Rc::clone(shell), net.clone(), Rc::clone(&connections), listener));
-    }
-}
-
 /// Serves whoever comes.
 async fn accept<N: Listeners, C: Clock>(
     shell: SharedShell<C>,
     net: N,
     connections: Rc<ConnectionSet<N, C>>,
     mut entrance: Entrance<N::Listener>,
+    _direct: Rc<DirectListener<N::Stream>>,
 ) {
     loop {
         match net.accept(&mut entrance.listener).await {

@@ -371,7 +371,7 @@ impl<C: Clock> Shell<C> {
         }
         events.disconnected.iter().flat_map(|name| self.clients_of(name)).for_each(expel);
         if events.is_file_loaded {
-            self.note_files_synchronized();
+            self.note_files_synchronized(false);
         }
     }
 

@@ -176,8 +176,6 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
         Rc::new(RefCell::new(Shell::new(config, clock, status, intake, origin, observer)));
     shell.borrow_mut().begin_as(process);
     shell.borrow_mut().rdb_saves.set_directory(rdb_directory);
-    let reads_tls = net.clone();
-    shell.borrow_mut().read_tls = Box::new(move |settings| reads_tls.read_tls(settings));
     let wakes = shell.borrow().wakes();
     let mut tasks = JoinSet::new();
     if let Some(predecessor) = predecessor {

@@ -10,12 +10,14 @@ use steadfast_core::commands::wrong_arity;
 use steadfast_core::entry;
 use steadfast_core::error::ReplyError;
 use steadfast_core::settings::{self, Settings};
+use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::ports::Clock;
 
 use crate::client::{Client, ExecPlan, Place, Planned};
 use crate::commands::killed_user;
 use crate::config::users::UNKNOWN_PASSWORD;
 use crate::config::{Config, directives};
+use crate::listeners::ListenError;
 use crate::resp::Protocol;
 use crate::shell::Shell;
 
@@ -91,7 +93,7 @@ impl<C: Clock> Shell<C> {
         let before = config.as_ref().unwrap_or(&self.config);
         let set = if is_set { asked(before, argv).ok() } else { None };
         let Some((after, shared)) = set else { return Ok(None) };
-        if shared.is_some() && after.tls != before.tls && (self.read_tls)(&after.tls).is_err() {
+        if shared.is_some() && self.listeners.check(before, &after).is_err() {
             return Ok(None); // it is refused here
         }
         *config = Some(after);
@@ -102,6 +104,22 @@ impl<C: Clock> Shell<C> {
         }
         self.admit_write("CONFIG|SET")?;
         Ok(Some(words))
+    }
+
+    /// Gives the client listeners the addresses and certificates of `after`.
+    ///
+    /// # Errors
+    /// They cannot be used, and the listeners stay as they were.
+    pub(crate) fn reconfigure_listeners(&mut self, after: &Config) -> Result<(), ListenError> {
+        let applied = self.listeners.apply(&self.config, after);
+        let (old, new) = (self.config.announced(), after.announced());
+        let in_log = self.machine.announced(self.origin.node).unwrap_or_default();
+        // Another program may have taken the new port while the log was committing the new address.
+        if applied.is_err() && old != new && in_log == new {
+            let words = ["CONFIG", "SET", "announced", &old].map(|word| word.as_bytes().to_vec());
+            self.say_until(UnixMillis(u64::MAX), 0, &words);
+        }
+        applied
     }
 
     /// CONFIG SET of settings that all nodes share, whose words for the log are `shared`.

@@ -35,7 +35,7 @@ use crate::config::Config;
 use crate::connection::Reader;
 use crate::dump::Dumps;
 use crate::eviction::Eviction;
-use crate::listeners::ReadsTls;
+use crate::listeners::{ListenError, Reconfigure};
 use crate::logs;
 use crate::lookahead::Lookahead;
 use crate::pause::Pause;
@@ -89,8 +89,8 @@ pub(crate) struct Shell<C> {
     pub(crate) surroundings: LuaSurroundings,
     pub(crate) busy: Busy,
     pub(crate) config: Config,
-    /// How CONFIG SET has certificates read.
-    pub(crate) read_tls: ReadsTls,
+    /// Lets CONFIG SET change the addresses and certificates of the client listeners.
+    pub(crate) listeners: Box<dyn Reconfigure>,
     pub(crate) clock: C,
     pub(crate) status: Arc<Status>,
     intake: mpsc::Sender<Intake>,
@@ -197,7 +197,7 @@ impl<C: Clock> Shell<C> {
             busy: Busy::default(),
             budget: Budget::new(config.client_bytes(), config.room_bytes()),
             config,
-            read_tls: Box::new(|_| Ok(Box::new(|| ()))),
+            listeners: Box::new(()),
             clock,
             status,
             intake,
@@ -271,11 +271,9 @@ impl<C: Clock> Shell<C> {
     /// Changes settings. A shorter time-out holds for those who wait already.
     ///
     /// # Errors
-    /// The certificates that they name can't be used: all is as it was.
-    pub(crate) fn configure(&mut self, config: Config) -> Result<(), String> {
-        if config.tls != self.config.tls {
-            (self.read_tls)(&config.tls)?();
-        }
+    /// Their certificates or addresses cannot be used. No setting was changed.
+    pub(crate) fn configure(&mut self, config: Config) -> Result<(), ListenError> {
+        self.reconfigure_listeners(&config)?;
         let shorter = config.request_timeout() < self.config.request_timeout();
         if config.logs != self.config.logs {
             logs::follow(&config.logs);

@@ -21,6 +21,8 @@ pub(crate) struct Startup {
     awaited_record: Option<Vec<u8>>,
     /// Whether a command has saved or loaded a file since the start record was last updated.
     is_refresh_due: bool,
+    /// Whether one of those commands has saved a file.
+    has_saved: bool,
 }
 
 impl<C: Clock> Shell<C> {
@@ -58,9 +60,10 @@ impl<C: Clock> Shell<C> {
 
     /// Notes that a command has saved or loaded the config file or the ACL file. Otherwise the next start would take a saved file for a
     /// change, and would miss a change that takes the file back to its content at the last start.
-    pub(crate) fn note_files_synchronized(&mut self) {
+    pub(crate) fn note_files_synchronized(&mut self, has_saved: bool) {
         if self.knows_users() && (self.config.file.is_some() || !self.config.aclfile.is_empty()) {
             self.startup.is_refresh_due = true;
+            self.startup.has_saved |= has_saved;
             self.advance_startup();
         }
     }
@@ -138,6 +141,7 @@ impl<C: Clock> Shell<C> {
 
     fn refresh_start_record(&mut self) {
         self.startup.is_refresh_due = false;
+        let has_saved = std::mem::take(&mut self.startup.has_saved);
         let stated = match self.config.read_stated_again() {
             Ok(stated) => stated,
             Err(why) => {
@@ -145,7 +149,7 @@ impl<C: Clock> Shell<C> {
             }
         };
         let previous = self.start_record_of(self.origin.node).unwrap_or_default();
-        let record = stated.refresh(previous.clone(), &self.replicated_values());
+        let record = stated.refresh(previous.clone(), &self.replicated_values(), has_saved);
         if record != previous {
             self.propose_start_config(record.encode(self.origin.incarnation), Values::new());
         }

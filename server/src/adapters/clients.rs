@@ -103,6 +103,11 @@ impl Listeners for ClientNet {
         Ok(ClientListener::Tls(net::bind(host, port, self.backlog).await?.into()))
     }
 
+    fn bind_now(&self, host: &str, port: u16, speaks_tls: bool) -> io::Result<ClientListener> {
+        let listener = net::bind_now(host, port, self.backlog)?.into();
+        Ok(if speaks_tls { ClientListener::Tls(listener) } else { ClientListener::Tcp(listener) })
+    }
+
     async fn bind_unix(&self, path: &str, permissions: u32) -> io::Result<ClientListener> {
         Ok(ClientListener::Unix(SocketFile::bind(path, permissions, self.backlog).await?.into()))
     }

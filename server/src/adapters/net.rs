@@ -1,7 +1,7 @@
 //! TCP by tokio.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use rustix::net::sockopt;
@@ -88,8 +88,20 @@ pub(super) async fn connect(
 /// Listens at the first address of a name that can be had. One of IPv6 is that alone, so that there can be one of IPv4 with the same port.
 /// So many connections may wait to be accepted.
 pub(super) async fn bind(host: &str, port: u16, backlog: u32) -> io::Result<TcpListener> {
+    listen_at_first(lookup_host((host, port)).await?, backlog)
+}
+
+/// Like `bind`, but blocks while it resolves a host name.
+pub(super) fn bind_now(host: &str, port: u16, backlog: u32) -> io::Result<TcpListener> {
+    listen_at_first((host, port).to_socket_addrs()?, backlog)
+}
+
+fn listen_at_first(
+    addresses: impl Iterator<Item = SocketAddr>,
+    backlog: u32,
+) -> io::Result<TcpListener> {
     let mut failed = io::Error::other("the name has no address");
-    for address in lookup_host((host, port)).await? {
+    for address in addresses {
         match listen(address, backlog) {
             Ok(listener) => return Ok(listener),
             Err(error) => failed = error,

@@ -2,9 +2,9 @@
 
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 use steadfast_core::error::ReplyError;
+use steadfast_core::glob;
 use steadfast_core::number::parse_int;
 use steadfast_core::reply::Reply;
-use steadfast_core::{glob, settings};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
@@ -241,12 +241,9 @@ fn config_rewrite(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Loc
 fn config_set(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let asked = asked(node.config(), argv);
     let set = asked.and_then(|(changed, _)| {
-        node.configure(changed).map_err(|why| {
-            tracing::warn!("CONFIG SET: {why}");
-            let is_meant = |word: &&&[u8]| word.to_ascii_lowercase().starts_with(b"tls-");
-            let name = argv.iter().skip(2).step_by(2).find(is_meant).copied().unwrap_or_default();
-            let text = "Unable to update TLS configuration. Check server logs.";
-            settings::refusal(&String::from_utf8_lossy(name).to_ascii_lowercase(), text)
+        node.configure(changed).map_err(|error| {
+            tracing::warn!("CONFIG SET: {error}");
+            error.reply(argv)
         })
     });
     set.map(|()| Reply::Ok).into()

@@ -44,6 +44,7 @@ use crate::activity::Activity;
 use crate::awaiting::Awaited;
 use crate::config::Config;
 use crate::figures::Figures;
+use crate::listeners::ListenError;
 use crate::process::Process;
 use crate::rdb_save::RdbSaves;
 use crate::session::{Connections, Session};
@@ -103,8 +104,8 @@ pub trait NodeFacts {
     /// CONFIG SET.
     ///
     /// # Errors
-    /// The certificates that it names can't be used: all is as it was.
-    fn configure(&mut self, config: Config) -> Result<(), String>;
+    /// Its certificates or addresses cannot be used. No setting was changed.
+    fn configure(&mut self, config: Config) -> Result<(), ListenError>;
     /// CONFIG REWRITE or ACL SAVE has written a file.
     fn note_file_saved(&mut self);
     /// The state.

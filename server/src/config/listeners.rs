@@ -174,7 +174,7 @@ pub(super) const TABLE: &[Directive] = &[
         "tls-port",
         PORT,
         "port for clients that speak TLS; with `port 0` there is no other, and `sentinel-port` speaks it, too",
-        Effect::Start(own(|c| c.tls.port.to_string(), |c, text| put(&mut c.tls.port, text))),
+        Effect::Live(own(|c| c.tls.port.to_string(), |c, text| put(&mut c.tls.port, text))),
     ),
     directive(
         "tls-cluster",

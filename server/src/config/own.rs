@@ -47,13 +47,13 @@ pub(super) const TABLE: &[Directive] = &[
         "port",
         PORT,
         "port for clients; 0 for none",
-        Effect::Start(own(|c| c.port.to_string(), |c, text| put(&mut c.port, text))),
+        Effect::Live(own(|c| c.port.to_string(), |c, text| put(&mut c.port, text))),
     ),
     directive(
         "bind",
         Form::Words("address ..."),
         "addresses for clients; `*` and `::*` are all of IPv4 and IPv6, and one behind a `-` may be missing on this machine",
-        Effect::Start(own(|c| c.bind.clone(), |c, text| put(&mut c.bind, text))),
+        Effect::Live(own(|c| c.bind.clone(), |c, text| put(&mut c.bind, text))),
     ),
     directive(
         "protected-mode",

@@ -1,7 +1,7 @@
 //! What a node's flags and files state about the replicated settings and users, and which of those values a start applies. The rules are
 //! in docs/passwords-and-settings.md. This file only decides; `startup.rs` carries the decision out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::acl::{Part, Users, hash_of_password, hex};
 use steadfast_core::number::parse_int;
@@ -12,6 +12,8 @@ use crate::secret::Secret;
 
 /// The line of a start record that names the incarnation that wrote it.
 const INCARNATION: &str = "incarnation";
+/// Begins a line of a start record that names a value in `StartRecord::only_saved`.
+const ONLY_SAVED: &str = "only-saved";
 
 /// Replicated values by name: all settings, and all parts of the users.
 pub(crate) type Values = BTreeMap<&'static str, Vec<u8>>;
@@ -47,28 +49,47 @@ pub(super) enum DefaultDefinition {
 
 /// A hash of each value that a node's flags and files stated. The replicated state keeps one record for each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct StartRecord(BTreeMap<String, String>);
+pub(crate) struct StartRecord {
+    hashes: BTreeMap<String, String>,
+    /// The parts of the users that the last start lacked, and that CONFIG REWRITE or ACL SAVE has written since. A start that lacks them
+    /// again does not remove them, because the node may have been given its original file again, as in Kubernetes.
+    only_saved: BTreeSet<String>,
+}
 
 impl StartRecord {
     /// Reads a stored record. Returns `None` if the node has stored none.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let text = String::from_utf8_lossy(bytes);
-        let pairs = text.lines().filter_map(|line| line.split_once(' '));
-        let hashes = pairs.filter(|(name, _)| *name != INCARNATION);
-        let hashes = hashes.map(|(name, hash)| (name.to_owned(), hash.to_owned()));
-        (!bytes.is_empty()).then(|| Self(hashes.collect()))
+        let mut record = Self::default();
+        for (name, value) in text.lines().filter_map(|line| line.split_once(' ')) {
+            match name {
+                INCARNATION => {}
+                ONLY_SAVED => _ = record.only_saved.insert(value.to_owned()),
+                _ => _ = record.hashes.insert(name.to_owned(), value.to_owned()),
+            }
+        }
+        (!bytes.is_empty()).then_some(record)
     }
 
     /// Writes one `name hash` line for each value. The incarnation lets a node recognize the record of its present start.
     pub(crate) fn encode(&self, incarnation: u64) -> Vec<u8> {
-        let lines = self.0.iter().map(|(name, hash)| format!("{name} {hash}\n"));
+        let lines = self.hashes.iter().map(|(name, hash)| format!("{name} {hash}\n"));
         let first = format!("{INCARNATION} {incarnation}\n");
-        std::iter::once(first).chain(lines).collect::<String>().into_bytes()
+        let saved = self.only_saved.iter().map(|name| format!("{ONLY_SAVED} {name}\n"));
+        std::iter::once(first).chain(lines).chain(saved).collect::<String>().into_bytes()
     }
 
     /// Whether the node stated no value.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.hashes.is_empty()
+    }
+
+    /// Whether the node did not state a value. `requirepass ""` and `nopass` state no password.
+    fn lacks(&self, name: &str) -> bool {
+        self.hashes.get(name).is_none_or(|hash| {
+            let part = Part::DefaultPasswords;
+            name == part.name() && *hash == hash_of(&value_of(part, &Users::default()))
+        })
     }
 }
 
@@ -108,9 +129,11 @@ impl Stated {
         previous: &StartRecord,
         current: &Values,
     ) -> Values {
-        let is_stated = |name: &str| self.record.0.contains_key(name);
-        let is_changed =
-            |name: &str, since: &StartRecord| self.record.0.get(name) != since.0.get(name);
+        let is_stated = |name: &str| self.record.hashes.contains_key(name);
+        let is_changed = |name: &str, since: &StartRecord| {
+            let is_still_lacking = since.only_saved.contains(name) && self.record.lacks(name);
+            self.record.hashes.get(name) != since.hashes.get(name) && !is_still_lacking
+        };
         let is_due = |name: &str| {
             let is_forced = is_stated(name) || is_changed(name, previous);
             let part = Part::named(name.as_bytes());
@@ -137,13 +160,23 @@ impl Stated {
 
     /// Updates a node's record after a command has saved or loaded a file. Only values that the cluster has are recorded: any other
     /// change to a file is left for the next start to apply.
-    pub(crate) fn refresh(&self, mut record: StartRecord, current: &Values) -> StartRecord {
+    pub(crate) fn refresh(
+        &self,
+        mut record: StartRecord,
+        current: &Values,
+        has_saved: bool,
+    ) -> StartRecord {
         for (name, _) in
             self.values.iter().filter(|(name, value)| current.get(*name) == Some(*value))
         {
-            match self.record.0.get(*name) {
-                Some(hash) => record.0.insert((*name).to_owned(), hash.clone()),
-                None => record.0.remove(*name),
+            if self.record.lacks(name) {
+                record.only_saved.remove(*name);
+            } else if has_saved && record.lacks(name) && Part::named(name.as_bytes()).is_some() {
+                record.only_saved.insert((*name).to_owned());
+            }
+            match self.record.hashes.get(*name) {
+                Some(hash) => record.hashes.insert((*name).to_owned(), hash.clone()),
+                None => record.hashes.remove(*name),
             };
         }
         record
@@ -151,7 +184,8 @@ impl Stated {
 
     /// A warning for each stated value that the cluster does not have. `last_database` is the highest database that contains keys.
     pub(crate) fn warnings(&self, current: &Values, last_database: Option<usize>) -> Vec<String> {
-        let stated = self.differing(current).filter(|(name, _)| self.record.0.contains_key(*name));
+        let stated =
+            self.differing(current).filter(|(name, _)| self.record.hashes.contains_key(*name));
         let warning = |(name, value): (&str, &[u8])| {
             let difference = match (Part::named(name.as_bytes()), current.get(name)) {
                 (None, Some(held)) => format!(
@@ -199,12 +233,18 @@ pub(crate) fn subject(name: &str) -> &str {
 
 /// All replicated values, in the form that CONFIGURE takes.
 pub(crate) fn values_of(settings: &Settings, users: &Users) -> Values {
-    let parts = Part::ALL.map(|part| {
-        let mut bytes = Vec::new();
-        Users::default().with(part, users).write(&mut bytes);
-        (part.name(), bytes)
-    });
+    let parts = Part::ALL.map(|part| (part.name(), value_of(part, users)));
     settings.all().map(|(name, value)| (name, value.into_bytes())).chain(parts).collect()
+}
+
+fn value_of(part: Part, users: &Users) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Users::default().with(part, users).write(&mut bytes);
+    bytes
+}
+
+fn hash_of(value: &[u8]) -> String {
+    String::from_utf8_lossy(&hex(&hash_of_password(value))).into_owned()
 }
 
 impl Config {
@@ -218,11 +258,9 @@ impl Config {
             Some(Part::DefaultPasswords) => defines_default || self.sources.password.is_some(),
             None => self.shared.contains_key(name),
         };
-        let hash =
-            |value: &[u8]| String::from_utf8_lossy(&hex(&hash_of_password(value))).into_owned();
         let stated = values.iter().filter(|(name, _)| is_stated(name));
-        let record = stated.map(|(name, value)| ((*name).to_owned(), hash(value))).collect();
-        Stated { values, record: StartRecord(record) }
+        let hashes = stated.map(|(name, value)| ((*name).to_owned(), hash_of(value))).collect();
+        Stated { values, record: StartRecord { hashes, only_saved: BTreeSet::new() } }
     }
 
     /// Reads the config file and the ACL file again, and returns the values that a start would have now.
@@ -309,7 +347,31 @@ mod tests {
         let (before, files) =
             (stated("--requirepass a"), stated("--requirepass b --maxmemory 1mb"));
         let cluster = stated("--requirepass a --maxmemory 1mb");
-        assert_eq!(files.refresh(before.record, &cluster.values), cluster.record);
+        assert_eq!(files.refresh(before.record, &cluster.values, false), cluster.record);
+    }
+
+    /// Which values a restart sets, given the flags of the last start, what a command saved or loaded, and the new flags.
+    #[test]
+    fn a_restart_does_not_remove_credentials_that_were_only_saved() {
+        let (password, open) = ("--requirepass a", "--user default on nopass ~* &* +@all");
+        for (started, synchronized, has_saved, now, expected) in [
+            ("", password, true, "", ""),
+            (open, password, true, open, ""),
+            ("", "--user default off --user ops on --maxmemory 1mb", true, "", "maxmemory"),
+            ("", password, true, "--requirepass b", "requirepass"),
+            ("--requirepass b", password, true, "", "requirepass"),
+            ("", password, false, "", "requirepass"),
+        ] {
+            let files = stated(synchronized);
+            let once = files.refresh(stated(started).record, &files.values, has_saved);
+            let twice = files.refresh(once, &files.values, has_saved);
+            let record = StartRecord::decode(&twice.encode(7)).expect("it is not empty");
+            let changes = stated(now).changes(&StartKind::Restart, &record, &files.values);
+            let names: Vec<_> = changes.into_keys().collect();
+            assert_eq!(names.join(" "), expected, "`{started}`, `{synchronized}`, `{now}`");
+            let later = stated("--requirepass later").values;
+            assert!(files.changes(&StartKind::Restart, &record, &later).is_empty());
+        }
     }
 
     /// `--reapply-config` is advised only where it would apply the value.

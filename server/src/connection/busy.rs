@@ -18,7 +18,7 @@ use crate::activity::Traffic;
 use crate::busy::{Responder, Sockets};
 use crate::client::Client;
 use crate::commands::Login;
-use crate::listeners::{Acceptor, ListenerKind, Listeners};
+use crate::listeners::{DirectListener, Listeners};
 use crate::resp::{Decoded, command_name};
 use crate::session::Ends;
 use crate::shell::{SharedShell, Shell};
@@ -36,7 +36,7 @@ pub(crate) struct ConnectionSet<N: Listeners, C: Clock> {
     net: N,
     shell: Weak<RefCell<Shell<C>>>,
     traffic: Rc<Traffic>,
-    listeners: Vec<(ListenerKind, Acceptor<N::Stream>)>,
+    listeners: RefCell<Vec<Weak<DirectListener<N::Stream>>>>,
     /// The connections that have a task.
     spawned: Rc<RefCell<ById<N::Stream, C>>>,
     /// The connections that were accepted during a script. They get a task when it has ended.
@@ -44,14 +44,17 @@ pub(crate) struct ConnectionSet<N: Listeners, C: Clock> {
 }
 
 impl<N: Listeners, C: Clock> ConnectionSet<N, C> {
-    pub(crate) fn new(
-        net: N,
-        shell: &SharedShell<C>,
-        listeners: Vec<(ListenerKind, Acceptor<N::Stream>)>,
-    ) -> Self {
+    pub(crate) fn new(net: N, shell: &SharedShell<C>) -> Self {
         let traffic = Rc::clone(&shell.borrow().activity.traffic);
-        let (spawned, accepted) = Default::default();
+        let (listeners, spawned, accepted) = Default::default();
         Self { net, shell: Rc::downgrade(shell), traffic, listeners, spawned, accepted }
+    }
+
+    /// Accepts from `listener` during scripts, until its owner drops it.
+    pub(crate) fn add_listener(&self, listener: &Rc<DirectListener<N::Stream>>) {
+        let mut listeners = self.listeners.borrow_mut();
+        listeners.retain(|listener| listener.strong_count() > 0);
+        listeners.push(Rc::downgrade(listener));
     }
 
     /// Admits or rejects a new connection. That is not left to its task, because a script may start before the task does.
@@ -80,7 +83,8 @@ impl<N: Listeners, C: Clock> ConnectionSet<N, C> {
     fn accept_now(&self, responder: &mut Responder<'_, '_>) {
         let Some(shell) = self.shell.upgrade() else { return };
         let mut accepted = self.accepted.borrow_mut();
-        for (kind, accept) in &self.listeners {
+        for listener in self.listeners.borrow().iter().filter_map(Weak::upgrade) {
+            let (kind, accept) = &*listener;
             for (mut stream, address) in (0..ACCEPTS_MAX).map_while(|_| accept().ok()) {
                 let ends = kind.prepare(&self.net, &stream, address, responder.config());
                 let speaks_tls = ends.speaks_tls;

@@ -28,6 +28,7 @@ mod input;
 mod launchpad;
 mod leadership;
 mod limits;
+mod listeners;
 mod logins;
 mod logs;
 mod memory_only;

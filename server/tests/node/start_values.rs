@@ -135,6 +135,30 @@ fn a_rewritten_file_can_be_edited() {
     assert_logins(&nodes, &["fourth"], &["second", "third"]);
 }
 
+/// A member that gets its original file back after CONFIG REWRITE, as in Kubernetes, does not remove the cluster's password.
+#[test]
+fn the_original_file_keeps_a_password_that_was_only_rewritten() {
+    let (folder, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
+    let members =
+        format!("1=127.0.0.1:{},2=127.0.0.1:{},3=127.0.0.1:{}", ports[0], ports[1], ports[2]);
+    let file = folder.path().join("redis.conf");
+    fs::write(&file, "").expect("the directory is ours");
+    let mut nodes = ["1", "2", "3"].map(|id| {
+        let flags = ["--node-id", id, "--cluster", &members];
+        Node::start_with_file((id == "1").then_some(&file), &folder.path().join(id), &flags)
+    });
+    assert_logins(&nodes, &[""], &[]);
+    let mut client = log_in(&nodes[0], "");
+    for line in ["CONFIG SET requirepass secret", "CONFIG REWRITE", "SET committed 1"] {
+        run(&mut client, line);
+    }
+    fs::write(&file, "").expect("the directory is ours");
+    for _ in 0..2 {
+        restart_first(&mut nodes, &[]);
+        assert_logins(&nodes, &["secret"], &[""]);
+    }
+}
+
 /// Without a majority a member serves no client and records nothing. It applies its change once there is one, also after another restart.
 #[test]
 fn a_change_waits_for_a_majority() {
