@@ -17,12 +17,12 @@ use std::process::ExitCode;
 use goldenscript::{Command, Context, Runner};
 use libtest_mimic::{Arguments, Trial};
 use script::{Answer, is_random, is_unordered, scripts, split, unroll};
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::resolve;
 use steadfast_core::entry::{Watched, encode_tick, push_command, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, WatchOutcome};
-use steadfast_core::pubsub::Subscriber;
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::pubsub::Subscriber;
 use steadfast_lua::Engine;
 use world::{NO_LIMIT, NODE, Net, World};
 
@@ -131,7 +131,7 @@ impl Golden {
     /// Applies an entry of one operation.
     fn entry(&mut self, op: &[u8]) -> Ear {
         let index = self.world.machine.applied_index() + 1;
-        let stamp = steadfast_core::stamp::Stamp::new(
+        let stamp = steadfast_core::base::stamp::Stamp::new(
             UnixMillis(self.world.now),
             self.world.now.wrapping_mul(index),
         );

@@ -5,17 +5,16 @@ mod peers;
 
 use std::collections::BTreeMap;
 
+pub use peers::peer_handshake;
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::rdb::FOOTER_BYTES;
-use steadfast_core::settings::Settings;
-use steadfast_core::stamp::{Stamp, UnixMillis};
+use steadfast_core::state::settings::Settings;
 use steadfast_replication::storage::recover_from_bytes;
 use steadfast_server::redis_files::{Input, Item, RdbReader, next_command};
 use steadfast_server::resp::{Decoded, Decoder, Limits, read_reply};
 use steadfast_server::surroundings::LuaSurroundings;
-
-pub use peers::peer_handshake;
 
 const LIMITS: Limits = Limits { bulk_bytes_max: 1 << 16, request_bytes_max: 1 << 18 };
 

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::base::stamp::UnixMillis;
 
 /// Entries between checkpoints, if they come fast.
 const CHECKPOINT_EVERY: u64 = 64;

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::stamp::Stamp;
+use steadfast_core::base::stamp::Stamp;
+
+pub use crate::checkpoints::{ReportKind, StateReport};
+pub use crate::rejoin::{Known, RejoinWord};
 
 use crate::checkpoints::Checkpoint;
-pub use crate::checkpoints::{ReportKind, StateReport};
 use crate::gateway::Committed;
 use crate::node::Change;
-pub use crate::rejoin::{Known, RejoinWord};
 use crate::storage::{EntryRange, HardState, LogEntry, SnapshotMeta};
 use crate::wire::RaftMessage;
 

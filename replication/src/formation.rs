@@ -10,8 +10,8 @@
 
 use std::collections::BTreeMap;
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 use crate::roster::Roster;
 use crate::secret::HOW_TO_PROVIDE;
@@ -406,7 +406,7 @@ impl Forming {
         let own = self.node_id;
         match why {
             Exclusion::Replaced => {
-                mark::reached(Mark::WipedNodeRefused);
+                coverage::reached(Mark::WipedNodeRefused);
                 format!(
                     "node {peer} belongs to a cluster that knows this node {own} with another disk: {DISK_IS_LOST}, \
                      and must not vote in its old name. Bring the old data directory back, or replace node {own} by one \

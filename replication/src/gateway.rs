@@ -9,18 +9,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
-
-use steadfast_core::stamp::{Stamp, WallOffset};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::stamp::{Stamp, WallOffset};
 use tokio::sync::mpsc;
 
 pub use crate::checkpoints::{Checkpoint, is_checkpoint};
+pub use crate::roster::{Goal, HOST_BYTES_MAX};
+pub use crate::storage::{Piece, Reading};
+
 use crate::durations::Durations;
 use crate::formation::Member;
 use crate::ports::Clock;
-pub use crate::roster::{Goal, HOST_BYTES_MAX};
 use crate::secret::HOW_TO_PROVIDE;
-pub use crate::storage::{Piece, Reading};
 
 /// Capacity of both channels, in messages. Larger than all that the protocol lets be under way at once: the parts of one request
 /// cross together, and those of the largest that may be (1 GiB by default) are some 4,100.

@@ -11,8 +11,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 /// The share of the election timeout that is left off: the clocks of two nodes may run apart by so much. A clock that is being slewed
 /// to where it should be runs a twelfth too fast or too slow (chrony's `maxslewrate`), another one the other way.
@@ -84,7 +84,7 @@ impl Lease {
             return;
         }
         if self.until.is_some() {
-            mark::reached(Mark::LeaseGivenUp);
+            coverage::reached(Mark::LeaseGivenUp);
             tracing::info!(
                 "a peer was told to lead: reads ask a quorum until it does, or for the rest of this term"
             );

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 use crate::event::TimeWord;
 
@@ -111,7 +111,7 @@ impl LogClock {
         if now >= self.deaf_until || is_planted(Canary::OldWordsBelieved) {
             self.believe(now, word);
         } else {
-            mark::reached(Mark::OldWordsDropped);
+            coverage::reached(Mark::OldWordsDropped);
         }
     }
 
@@ -119,7 +119,7 @@ impl LogClock {
     /// would have nothing but its own wall clock.
     pub(crate) fn believe(&mut self, now: Duration, word: TimeWord) {
         if now < self.deaf_until {
-            mark::reached(Mark::VotersBelieved);
+            coverage::reached(Mark::VotersBelieved);
         }
         // A clock that says less than it did has begun anew with its machine: it tells nothing.
         let way = word.left_after.and_then(|after| now.checked_sub(after));
@@ -133,7 +133,7 @@ impl LogClock {
         let known = self.estimate.filter(|_| !is_planted(Canary::LateWordsCount));
         let both = known.and_then(|known| known.and(heard));
         if known.is_some() && both.is_none() {
-            mark::reached(Mark::LogTimeBehind);
+            coverage::reached(Mark::LogTimeBehind);
         }
         // Where they contradict each other the later word stands: log time is what its leader says, also if that leader's machine
         // stood still with its clocks and lets log time lag.
@@ -151,14 +151,14 @@ impl LogClock {
             is_planted(Canary::LeaderTrustsItsClock) || is_planted(Canary::ClockStepsBack);
         let known = self.estimate.filter(|_| !own_clock);
         if known.is_none() && self.last_stamp_ms > 0 {
-            mark::reached(Mark::LedByOwnClock);
+            coverage::reached(Mark::LedByOwnClock);
         }
         let now_us = micros(now);
         let begin_us = known.map_or(if own_clock { wall_us } else { majority_us }, |known| {
             let at = |offset: i64| now_us.saturating_add_signed(offset);
             let (low, high) = (at(known.low), known.aged(now_us).high.map(at));
             if wall_us > low && high.is_some_and(|high| high > low) {
-                mark::reached(Mark::WallWithinBounds);
+                coverage::reached(Mark::WallWithinBounds);
             }
             // Without an upper bound the lower one stands: who knows how far ahead the wall clock is? So it does if the clock is wrong.
             let high = high.filter(|high| wall_us <= high.saturating_add(SLEWED_MAX_US));
@@ -166,7 +166,7 @@ impl LogClock {
         });
         let last = if is_planted(Canary::ClockStepsBack) { 0 } else { self.last_stamp_ms };
         if begin_us < last.saturating_mul(1000) {
-            mark::reached(Mark::StampHeldBack);
+            coverage::reached(Mark::StampHeldBack);
         }
         let begin_us = begin_us.max(last.saturating_mul(1000));
         self.leading = Some((begin_us, now_us));
@@ -189,7 +189,7 @@ impl LogClock {
         let raw = log_us.saturating_add(elapsed);
         let apart = wall_us.abs_diff(raw);
         if apart >= JUMP_US {
-            mark::reached(Mark::JumpClamped);
+            coverage::reached(Mark::JumpClamped);
         }
         let by = if apart <= SLEWED_MAX_US { apart.min(slewing / SLEW_DIVISOR) } else { 0 };
         let by = if is_planted(Canary::ClockFollowsJumps) { apart } else { by };

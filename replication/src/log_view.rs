@@ -7,13 +7,14 @@ use std::collections::VecDeque;
 
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
+
+use on_disk::OnDisk;
 
 use crate::node::Replayed;
 use crate::storage::{EntryRange, LogEntry, Membership, SnapshotMeta};
 use crate::wire;
-use on_disk::OnDisk;
 
 /// Entries above `base`, the facts of `base` itself, and what lies on the disk up to there.
 #[derive(Debug)]
@@ -142,7 +143,7 @@ impl LogView {
         assert!(first.index > self.base_index, "compacted entries are never written again");
         assert!(first.index <= self.last() + 1, "the log has no gaps");
         if self.last() > first.index {
-            mark::reached(Mark::ConflictTruncated);
+            coverage::reached(Mark::ConflictTruncated);
         }
         let kept = is_planted(Canary::ConflictKeepsOne) && self.last() >= first.index;
         while self.last() >= first.index + u64::from(kept) {

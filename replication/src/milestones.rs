@@ -2,13 +2,13 @@
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{Raft, StateRole, Storage};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::coverage::{self, Mark};
 
 /// A tick went by; `before` is the role that the node had before it.
 pub(crate) fn ticked<S: Storage>(before: StateRole, raft: &Raft<S>) {
     let leads = raft.state == StateRole::Leader;
     if before == StateRole::Leader && !leads {
-        mark::reached(Mark::QuorumMissed);
+        coverage::reached(Mark::QuorumMissed);
     }
     if before == StateRole::Candidate && !leads {
         lost(raft.state);
@@ -24,7 +24,7 @@ pub(crate) fn heard<S: Storage>(before: StateRole, raft: &Raft<S>) {
 
 fn lost(role: StateRole) {
     if role != StateRole::Candidate {
-        mark::reached(Mark::ElectionLost);
+        coverage::reached(Mark::ElectionLost);
     }
 }
 
@@ -32,12 +32,12 @@ fn lost(role: StateRole) {
 pub(crate) fn hears(message: &Message, role: StateRole) {
     match message.get_msg_type() {
         MessageType::MsgRequestPreVoteResponse if message.reject => {
-            mark::reached(Mark::PreVoteRefused);
+            coverage::reached(Mark::PreVoteRefused);
         }
         MessageType::MsgAppendResponse if message.reject && role == StateRole::Leader => {
-            mark::reached(Mark::AppendRefused);
+            coverage::reached(Mark::AppendRefused);
         }
-        MessageType::MsgTimeoutNow => mark::reached(Mark::LeadershipTaken),
+        MessageType::MsgTimeoutNow => coverage::reached(Mark::LeadershipTaken),
         _ => {}
     }
 }
@@ -46,7 +46,7 @@ pub(crate) fn hears(message: &Message, role: StateRole) {
 pub(crate) fn leads<S: Storage>(raft: &Raft<S>) {
     let log = &raft.raft_log;
     if log.term(log.committed + 1).is_ok_and(|term| term < raft.term) {
-        mark::reached(Mark::OldTermEntries);
+        coverage::reached(Mark::OldTermEntries);
     }
 }
 
@@ -54,6 +54,6 @@ pub(crate) fn leads<S: Storage>(raft: &Raft<S>) {
 pub(crate) fn compacted<S: Storage>(raft: &Raft<S>, index: u64) {
     let leads = raft.state == StateRole::Leader;
     if leads && raft.prs().iter().any(|(_, progress)| progress.matched < index) {
-        mark::reached(Mark::FollowerLeftBehind);
+        coverage::reached(Mark::FollowerLeftBehind);
     }
 }

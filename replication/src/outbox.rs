@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 use crate::gateway::PROPOSAL_WINDOW_BYTES;
 
@@ -52,7 +52,7 @@ impl Outbox {
         let again = self.sent_to != (leader, term) || self.is_stalled(leader, term, tick);
         if again {
             if self.sent > self.passed {
-                mark::reached(Mark::ParcelResent);
+                coverage::reached(Mark::ParcelResent);
             }
             self.sent_to = (leader, term);
             self.sent = self.passed + u64::from(is_planted(Canary::ResendSkipsOne));

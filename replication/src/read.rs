@@ -2,8 +2,8 @@
 //! commit in its term, a change of leader), so a round is asked again with a fresh context. An answer to any context of the
 //! round will do: each of them was sent after the round began.
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 /// Ticks after which an unanswered round is asked again.
 const RETRY_TICKS: u64 = 2;
@@ -42,8 +42,8 @@ impl ReadRound {
             return None;
         }
         match self.asked {
-            Some((to, of, _)) if (to, of) == (leader, term) => mark::reached(Mark::ReadRetried),
-            Some(_) => mark::reached(Mark::ReadDropped),
+            Some((to, of, _)) if (to, of) == (leader, term) => coverage::reached(Mark::ReadRetried),
+            Some(_) => coverage::reached(Mark::ReadDropped),
             None => {}
         }
         self.asked = Some((leader, term, tick));

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::stamp::{Stamp, WallOffset};
 use steadfast_core::entry::{self, Op};
 use steadfast_core::machine::FIRST_LEVEL;
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::stamp::{Stamp, WallOffset};
 
 /// What the log holds of a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,11 +140,11 @@ impl Sessions {
         match self.gateways.get(&parcel.node) {
             Some(session) if session.incarnation == parcel.incarnation => {
                 if parcel.sequence > session.last {
-                    return mark::reached(Mark::ParcelGap);
+                    return coverage::reached(Mark::ParcelGap);
                 }
-                mark::reached(Mark::ParcelDeduplicated);
+                coverage::reached(Mark::ParcelDeduplicated);
                 if self.from_snapshot {
-                    mark::reached(Mark::DeduplicatedAfterRestore);
+                    coverage::reached(Mark::DeduplicatedAfterRestore);
                 }
             }
             _ => {}

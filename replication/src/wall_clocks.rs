@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
 
 use crate::event::ClockReading;
 use crate::log_clock::{Estimate, SLEWED_MAX_US, micros};

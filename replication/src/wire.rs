@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::machine::DIGEST_VERSION;
 
 use crate::checkpoints::{Checkpoint, ReportKind, StateReport};

@@ -7,9 +7,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::Unblock;
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
 use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::Fsync;
 
@@ -326,7 +326,7 @@ impl Disks {
 /// # Errors
 /// Redis's own texts.
 pub(crate) fn timeout(word: Option<&&[u8]>) -> Result<Duration, ReplyError> {
-    let number = word.and_then(|word| steadfast_core::number::parse_int(word));
+    let number = word.and_then(|word| steadfast_core::base::number::parse_int(word));
     let number =
         number.ok_or(ReplyError::fixed("ERR timeout is not an integer or out of range"))?;
     let millis = u64::try_from(number).map_err(|_| ReplyError::fixed("ERR timeout is negative"))?;

@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry;
-use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::gateway::PROPOSAL_WINDOW_BYTES;
 use steadfast_replication::ports::Clock;
 

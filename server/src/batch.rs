@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::entry::{self, Part};
-use steadfast_core::mark::{self, Mark};
 use steadfast_replication::gateway::PARCEL_BYTES_MAX;
 
 /// Room for requests that stays when they have gone: a huge one leaves no huge buffer behind.
@@ -220,7 +220,7 @@ impl<O> Batches<O> {
         if pieces == 1 {
             emit(first, entry::encode_parcel(node, incarnation, first, Part::Whole, batch).into());
         } else {
-            mark::reached(Mark::BatchInParcels);
+            coverage::reached(Mark::BatchInParcels);
             let mut sequences = first..=last_sequence;
             for group in batch.chunks(PARTS_PER_ALLOCATION * PARCEL_BYTES_MAX) {
                 let (mut ops, mut lengths) =

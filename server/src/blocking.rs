@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands;
 use steadfast_core::entry::{self, Unblock};
-use steadfast_core::error::ReplyError;
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::number::parse_int;
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::ports::Clock;
 
 use crate::client::{Client, Place};
@@ -171,7 +171,7 @@ impl<C: Clock> Shell<C> {
         let places: Vec<(u64, u32)> = self.waiting.keys().copied().filter(lost).collect();
         for place in places {
             let Some((client, ticket)) = self.waiting.remove(&place) else { continue };
-            mark::reached(Mark::ReplyLost);
+            coverage::reached(Mark::ReplyLost);
             end_waiting(&client);
             fill(&mut self.stirred, &client, ticket, &Reply::Error(refusal::reply_lost()));
         }

@@ -14,12 +14,14 @@ use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::NODE_ITSELF;
-use steadfast_core::error::ReplyError;
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
+
+pub(crate) use exec_plan::{ExecPlan, Planned};
 
 use crate::backpressure::Turn;
 use crate::budget::{Account, Verdict};
@@ -31,8 +33,6 @@ use crate::pubsub::is_subscription;
 use crate::refusal;
 use crate::resp::Protocol;
 use crate::session::{Consistency, Session, Usage};
-
-pub(crate) use exec_plan::{ExecPlan, Planned};
 
 /// Replies owed at the most before the connection's input is left unread: a pipeline's depth is bounded by it.
 pub(crate) const LINE_PLACES_MAX: usize = 16 * 1024;
@@ -586,7 +586,7 @@ impl Line {
         }
         if self.is_output_full() {
             self.paused = true;
-            mark::reached(Mark::OutputPaused);
+            coverage::reached(Mark::OutputPaused);
             return false;
         }
         let verdict = self.admit_head_read();
@@ -660,7 +660,7 @@ impl Line {
         if self.reads == 0 {
             return;
         }
-        mark::reached(Mark::ReadTakenAlong);
+        coverage::reached(Mark::ReadTakenAlong);
         for (at, place) in self.places.iter_mut().enumerate() {
             if let Place::Read(read) = place {
                 batch(self.first + at as u64, read);

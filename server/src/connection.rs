@@ -15,13 +15,18 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::error::ReplyError;
-use steadfast_core::machine::PREFETCHED_KEYS_MAX;
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::state::PREFETCHED_KEYS_MAX;
 use steadfast_replication::ports::Clock;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::yield_now;
+
+pub(crate) use busy::ConnectionSet;
+pub(crate) use reader::{READ_BYTES, Reader};
+
+use input::{Reading, discard, lend_reader, refuse_request};
 
 use crate::activity::Traffic;
 use crate::backpressure::Turn;
@@ -31,9 +36,6 @@ use crate::refusal;
 use crate::resp::{Decoded, Decoder, Limits, TOO_LARGE, likely_keys};
 use crate::session::REPLY_BLOCK_BYTES;
 use crate::shell::{SharedShell, Shell};
-pub(crate) use busy::ConnectionSet;
-use input::{Reading, discard, lend_reader, refuse_request};
-pub(crate) use reader::{READ_BYTES, Reader};
 
 /// Output up to this length waits for the end of the turn.
 const OUTPUT_BYTES_HELD: usize = 16 * 1024;
@@ -344,7 +346,7 @@ impl<S, C: Clock> Drop for Connection<S, C> {
     fn drop(&mut self) {
         self.client.gone.set(true);
         if self.reader.as_ref().is_some_and(|reader| reader.start < reader.filled) {
-            mark::reached(Mark::RequestCutShort);
+            coverage::reached(Mark::RequestCutShort);
         }
         // A host that is torn down may drop its tasks while the shell is in use; the shell is then going as well.
         if let Ok(mut shell) = self.shell.try_borrow_mut() {
@@ -440,10 +442,10 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::task::{Wake, Waker};
 
+    use steadfast_core::base::reply::Reply;
+    use steadfast_core::base::stamp::{Stamp, UnixMillis};
     use steadfast_core::entry;
     use steadfast_core::machine::{Outcome, Sink};
-    use steadfast_core::reply::Reply;
-    use steadfast_core::stamp::{Stamp, UnixMillis};
     use steadfast_replication::gateway::Status;
     use tokio::io::{DuplexStream, ReadBuf, duplex};
     use tokio::sync::mpsc;

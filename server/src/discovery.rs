@@ -2,11 +2,12 @@
 //! for a cluster, they are one shard that owns all slots; to one that asks for sentinels, one master with replicas. Every node takes
 //! reads and writes all the same: whoever follows these answers saves a hop, and whoever does not misses nothing.
 
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_replication::gateway::{KnownMember, Role, Status};
+
 use crate::commands::NodeFacts;
 use crate::config::{Announced, Config, address};
 use crate::session::{Address, Ends, Session};
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_replication::gateway::{KnownMember, Role, Status};
 
 /// A node as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,15 +4,15 @@
 
 use std::rc::Rc;
 
-use steadfast_core::acl::Context;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{self, CommandSpec, Handler, Keys, NoOpHandler, ReadHandler};
 use steadfast_core::entry;
-use steadfast_core::error::ReplyError;
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::min_replicas::{NO_REPLICAS, needs_replicas};
-use steadfast_core::reply::Reply;
+use steadfast_core::machine::min_replicas::{NO_REPLICAS, needs_replicas};
+use steadfast_core::state::permissions::Context;
 use steadfast_replication::ports::Clock;
 
 use crate::activity::Running;
@@ -188,7 +188,7 @@ impl<C: Clock> Shell<C> {
         let early = is_planted(Canary::ServesTooEarly) && self.status.leader_id() != 0;
         let serving = facts.served || early;
         if !serving && !flags.has(commands::Flags::STALE) {
-            mark::reached(Mark::RefusedLoading);
+            coverage::reached(Mark::RefusedLoading);
             return Err(self.loading());
         }
         if facts.only_listens && !is_for_subscribers(found.name(), flags) {
@@ -227,7 +227,7 @@ impl<C: Clock> Shell<C> {
     pub(crate) fn admit_write(&self, name: &str) -> Result<(), ReplyError> {
         let makes_room = || MAKES_ROOM.contains(&name) && !is_planted(Canary::DeletesNeedRoom);
         if self.status.disk_full() && !makes_room() {
-            mark::reached(Mark::RefusedDiskFull);
+            coverage::reached(Mark::RefusedDiskFull);
             return Err(refusal::disk_full());
         }
         if self.refuses_writes() {
@@ -522,7 +522,7 @@ impl<C: Clock> Shell<C> {
             return answer(client, facts, &Reply::Error(refusal::EXEC_ABORTED));
         }
         if watch_refused {
-            mark::reached(Mark::WatchRefused);
+            coverage::reached(Mark::WatchRefused);
             return answer(client, facts, &Reply::Error(refusal::EXEC_WITHOUT_ITS_WATCH));
         }
         if multi.calls.count() == 0 && watched.is_empty() {

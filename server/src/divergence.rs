@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::Flags;
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
 use steadfast_replication::gateway::StateHealth;
 use steadfast_replication::ports::Clock;
 

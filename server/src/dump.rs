@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 use steadfast_replication::gateway::{Intake, Reading};
 use steadfast_replication::ports::Clock;
 use tokio::sync::mpsc;

@@ -1,14 +1,15 @@
-//! Makes room when memory is full: the node that leads chooses what goes (`core/src/eviction.rs`) and says so in the log, ahead of what its
-//! own clients write. It counts what they have sent and what is not applied yet, so memory stays below its limit and nobody is refused;
-//! what other nodes' clients write may go a little above it, and then waits too. Also tells the others how much this node can hold.
+//! Makes room when memory is full: the node that leads chooses what goes (`core/src/state/eviction/mod.rs`) and says so in the log, ahead
+//! of what its own clients write. It counts what they have sent and what is not applied yet, so memory stays below its limit and nobody is
+//! refused; what other nodes' clients write may go a little above it, and then waits too. Also tells the others how much this node can
+//! hold.
 
 use std::time::Duration;
 
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, By};
-use steadfast_core::error::ReplyError;
-use steadfast_core::eviction::{MAKE_ROOM, REMOVED, Victim, words};
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::eviction::{MAKE_ROOM, REMOVED, Victim, words};
 use steadfast_replication::gateway::{Intake, Role};
 use steadfast_replication::ports::Clock;
 
@@ -77,14 +78,14 @@ impl<C: Clock> Shell<C> {
         let (clock, seed) = (self.log_time(), self.figures.read_seed());
         let victims = self.machine.choose_victims(excess, VICTIMS_MAX, clock, seed);
         if victims.is_empty() {
-            mark::reached(Mark::NothingToEvict);
+            coverage::reached(Mark::NothingToEvict);
             self.eviction.rests_until = now + FRUITLESS_REST;
             if self.machine.used_bytes() > limit && !self.machine.is_exhausted() {
                 self.eviction.last = self.say(0, &words(&[]));
             }
             return false;
         }
-        mark::reached(Mark::Evicted);
+        coverage::reached(Mark::Evicted);
         self.evict(victims);
         is_much
     }

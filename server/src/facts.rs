@@ -4,12 +4,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{By, NODE_ITSELF};
-use steadfast_core::error::ReplyError;
 use steadfast_core::machine::StateMachine;
-use steadfast_core::pubsub::Counts;
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::pubsub::Counts;
 use steadfast_replication::gateway::{MembershipChange, Status};
 use steadfast_replication::ports::Clock;
 

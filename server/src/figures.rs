@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
 
 /// See the file's head.
 #[derive(Debug)]

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::error::ReplyError;
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::reply::Reply;
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_replication::ports::Clock;
 use tokio::time::sleep;
 
@@ -115,13 +115,13 @@ impl<C: Clock> Shell<C> {
             if client.may_wait.get() == Some(ticket) {
                 client.may_wait.set(None); // it will never be applied
             }
-            mark::reached(if no_leader { Mark::RefusedNoQuorum } else { Mark::RefusedBusy });
+            coverage::reached(if no_leader { Mark::RefusedNoQuorum } else { Mark::RefusedBusy });
             figures.refused += 1;
             fill(stirred, &client, ticket, &Reply::Error(unsent.clone()));
         });
         let numbered = self.batches.last_sequence();
         self.batches.give_up(until, |(client, ticket)| {
-            mark::reached(Mark::UnknownAnswered);
+            coverage::reached(Mark::UnknownAnswered);
             figures.unknown += 1;
             client.unsure.set(numbered);
             let mut line = client.line.borrow_mut();

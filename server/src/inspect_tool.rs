@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use serde::Serialize;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Body, Call, Op, Part};
 use steadfast_core::machine::{ReadOutcome, StateMachine};
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::storage::{LogEntry, Recovered, recovered};
 
 use crate::adapters::FileDisk;

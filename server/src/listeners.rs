@@ -9,12 +9,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_replication::ports::{Clock, Net};
 use tokio::time::sleep;
 
 pub use self::set::ListenError;
 pub(crate) use self::set::{Reconfigure, spawn};
+
 use crate::config::{Config, TlsSettings, address};
 use crate::connection::ConnectionSet;
 use crate::run::RunError;

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use steadfast_core::commands;
-use steadfast_core::machine::PREFETCHED_KEYS_MAX;
+use steadfast_core::state::PREFETCHED_KEYS_MAX;
 use steadfast_replication::ports::Clock;
 
 use crate::client::Client;

@@ -22,7 +22,7 @@ use steadfast_server::{
 use tokio::runtime::{Builder, LocalOptions};
 
 const _: () = assert!(
-    !steadfast_core::canary::POSSIBLE,
+    !steadfast_core::base::canary::POSSIBLE,
     "the program is never built with planted bugs: leave the feature `canaries` to steadfast-sim"
 );
 

@@ -4,15 +4,15 @@
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
-use steadfast_core::acl::{
-    Asked, Changed, Context, DEFAULT, Denial, Denied, PasswordHash, User, Users,
-};
-use steadfast_core::commands::{Flags, Renamed};
+use steadfast_core::acl::{Asked, DEFAULT, Denied, PasswordHash, User, Users};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::commands::Flags;
+use steadfast_core::entry::aliases::Renamed;
 use steadfast_core::entry::{self, By};
-use steadfast_core::error::ReplyError;
 use steadfast_core::machine::StateMachine;
-use steadfast_core::pubsub::{Kind, Subscriber};
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::permissions::{Changed, Context, Denial};
+use steadfast_core::state::pubsub::{Kind, Subscriber};
 use steadfast_replication::ports::Clock;
 
 use crate::acl_log::{AclLog, Reason, Refused};

@@ -7,14 +7,14 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::glob;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::Flags;
 use steadfast_core::entry;
-use steadfast_core::glob;
 use steadfast_core::machine::StateMachine;
-use steadfast_core::pubsub::{Counts, Subscriber};
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::pubsub::{Counts, Subscriber};
 use steadfast_replication::ports::Clock;
 
 use crate::blocking::ENDS_WAITING;

@@ -2,8 +2,8 @@
 //! sent `EXEC`. Redis also checks each command against the user that is logged in when it runs, so that check is made ahead here.
 
 use steadfast_core::acl::{Asked, DEFAULT, Users};
-use steadfast_core::error::ReplyError;
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_replication::ports::Clock;
 
 use crate::commands::{Found, Login, NodeFacts, authenticate, say_hello};

@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::stamp::UnixMillis;
 
 /// Reads with their deadlines, which rise: a later read never has an earlier one (see `shorten`).
 type Batch<R> = Vec<(Duration, R)>;

@@ -2,8 +2,8 @@
 //! `TRYAGAIN` mean not applied, `LOADING` not served yet, `UNKNOWN` that nobody here can say. The rest is for people: what
 //! happened, what became of the command, what to do.
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::error::ReplyError;
 use steadfast_replication::gateway::StateHealth;
 
 /// A connection from another machine.

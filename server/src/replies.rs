@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::acl::{Changed, Denial};
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::{CommandSpec, Flags};
 use steadfast_core::entry::Request;
-use steadfast_core::error::ReplyError;
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::pubsub::Subscriber;
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
-use steadfast_core::telling::Ran;
-use steadfast_core::touched::Touched;
+use steadfast_core::state::local::stats::Ran;
+use steadfast_core::state::local::tracking::Touched;
+use steadfast_core::state::permissions::{Changed, Denial};
+use steadfast_core::state::pubsub::Subscriber;
 use steadfast_replication::ports::Clock;
 
 use crate::activity::{Activity, Finished, Running};
@@ -246,7 +246,7 @@ impl<C: Clock> Sink for Replies<'_, C> {
     fn passed(&mut self, sequence: u64) {
         let stirred = &mut *self.stirred;
         self.batches.passed(sequence, |(client, ticket)| {
-            mark::reached(Mark::ReplyLost);
+            coverage::reached(Mark::ReplyLost);
             *self.unknown += 1;
             fill(stirred, &client, ticket, &Reply::Error(refusal::reply_lost()));
         });

@@ -3,10 +3,10 @@
 //! wait. What replication hands over next waits until that is done.
 
 use bytes::Bytes;
-use steadfast_core::machine::{SnapshotError, StateMachine};
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::reply::Reply;
-use steadfast_core::snapshot::Restoring;
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::reply::Reply;
+use steadfast_core::machine::StateMachine;
+use steadfast_core::snapshot::{Restoring, SnapshotError};
 use steadfast_replication::gateway::Intake;
 use steadfast_replication::ports::Clock;
 use tokio::sync::mpsc;
@@ -148,7 +148,7 @@ impl<C: Clock> Shell<C> {
 
     fn put_in_place(&mut self, index: u64, machine: StateMachine) {
         if self.machine.applied_index() > 0 {
-            mark::reached(Mark::InstalledOverState);
+            coverage::reached(Mark::InstalledOverState);
         }
         let before = std::mem::replace(&mut self.machine, machine);
         self.replay_work.reset();
@@ -170,7 +170,7 @@ impl<C: Clock> Shell<C> {
         self.wait_as_restored();
         let stirred = &mut self.stirred;
         self.batches.passed(passed, |(client, ticket)| {
-            mark::reached(Mark::ReplyLost);
+            coverage::reached(Mark::ReplyLost);
             client.wrote_at.set(index);
             fill(stirred, &client, ticket, &Reply::Error(refusal::reply_lost()));
         });

@@ -4,15 +4,15 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::{CommandSpec, resolve};
 use steadfast_core::entry;
-use steadfast_core::error::ReplyError;
-use steadfast_core::pubsub::Subscriber;
-use steadfast_core::reply::Reply;
-use steadfast_core::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
-use steadfast_core::script_report::ScriptReport;
-use steadfast_core::stamp::UnixMillis;
-use steadfast_core::touched::Touched;
+use steadfast_core::machine::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
+use steadfast_core::script::report::ScriptReport;
+use steadfast_core::state::local::tracking::Touched;
+use steadfast_core::state::pubsub::Subscriber;
 use steadfast_replication::ports::Clock;
 
 use crate::activity::{Finished, Running};

@@ -1,12 +1,12 @@
-//! Reads the state again, a little at a time, and ends the node where memory does not hold what was written to it (`core::scrub`).
+//! Reads the state again, a little at a time, and ends the node where memory does not hold what was written to it (`core::state::scrub`).
 //!
 //! It reads 100 MB of keys in two minutes, in steps as short as the shell's looks at deadlines allow: requests wait for each. The disk
 //! needs nothing of the kind to be trusted: a snapshot is only finished if what it holds is what memory had to hold.
 
 use std::time::Duration;
 
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::scrub::Decay;
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::state::scrub::Decay;
 use steadfast_replication::ports::Clock;
 
 use crate::shell::Shell;
@@ -25,7 +25,7 @@ impl<C: Clock> Shell<C> {
         match self.machine.step_scrub(bytes as usize) {
             Ok(is_round) => {
                 if is_round {
-                    mark::reached(Mark::StateScrubbed);
+                    coverage::reached(Mark::StateScrubbed);
                     self.figures.scrub_rounds += 1;
                 }
                 self.scrub_from = if is_round { now + ROUND_EVERY } else { now };

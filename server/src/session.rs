@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::acl::DEFAULT;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Watched;
-use steadfast_core::pubsub::Counts;
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::pubsub::Counts;
 
 use crate::packed::PackedCommands;
 use crate::permission::{Credential, PastLogin};

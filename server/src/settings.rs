@@ -1,16 +1,16 @@
 //! CONFIG SET, whose settings are of two kinds: this node's own, and those that all nodes share as a part of the state
-//! (`core/src/settings.rs`). The latter go through the log, and what one command says of both kinds holds as a whole or not at all: it is
-//! looked at first, and this node's part follows once the log has applied the other. Where clients find this node is its own, and the
+//! (`core/src/state/settings.rs`). The latter go through the log, and what one command says of both kinds holds as a whole or not at all:
+//! it is looked at first, and this node's part follows once the log has applied the other. Where clients find this node is its own, and the
 //! others hear of it in the same way.
 
 use std::rc::Rc;
 
 use steadfast_core::acl::{Part, Users};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::wrong_arity;
 use steadfast_core::entry;
-use steadfast_core::error::ReplyError;
-use steadfast_core::settings::{self, Settings};
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::settings::{self, Settings};
 use steadfast_replication::ports::Clock;
 
 use crate::client::{Client, ExecPlan, Place, Planned};

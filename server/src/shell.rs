@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry;
 use steadfast_core::machine::{ReadOutcome, StateMachine, WatchOutcome};
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::gateway::{
     Checkpoint, Committed, Intake, Outlet, PARCELS_INFLIGHT_BYTES_MAX, Piece, Role, StateHealth,
     Status, is_checkpoint,
@@ -36,14 +36,12 @@ use crate::connection::Reader;
 use crate::dump::Dumps;
 use crate::eviction::Eviction;
 use crate::listeners::{ListenError, Reconfigure};
-use crate::logs;
 use crate::lookahead::Lookahead;
 use crate::pause::Pause;
 use crate::permission::UserEvents;
 use crate::process::Process;
 use crate::rdb_save::RdbSaves;
 use crate::reads::Rounds;
-use crate::refusal;
 use crate::replay_work::ReplayWork;
 use crate::replies::Replies;
 use crate::restore::Restore;
@@ -54,6 +52,7 @@ use crate::startup::Startup;
 use crate::surroundings::{LuaSurroundings, contain_read};
 use crate::tracking::{Own, Tracking};
 use crate::wishes::Wishes;
+use crate::{logs, refusal};
 
 /// Parcels under way at once. One is being synced while the next gathers; more would only make each one smaller.
 const PARCELS_UNDERWAY_ALONE: usize = 2;
@@ -398,13 +397,13 @@ impl<C: Clock> Shell<C> {
             Some(_) if index <= self.readable() => self.run_reads(client),
             Some(index) => {
                 if self.readable().is_none() {
-                    mark::reached(Mark::ReadAwaitedState);
+                    coverage::reached(Mark::ReadAwaitedState);
                 }
                 self.rounds.await_index(index, self.deadline(), (Rc::clone(client), ticket));
             }
             None => {
                 if self.status.role() == Role::Leader {
-                    mark::reached(Mark::LeaseOver);
+                    coverage::reached(Mark::LeaseOver);
                 }
                 self.rounds.join(self.deadline(), (Rc::clone(client), ticket));
                 self.wakes.flush.notify_one();
@@ -448,7 +447,7 @@ impl<C: Clock> Shell<C> {
                 contain_read(|| self.machine.read(read.db, &argv, clock, seed))
             };
             if self.restore.is_some() {
-                mark::reached(Mark::ReadWhileRestoring);
+                coverage::reached(Mark::ReadWhileRestoring);
             }
             match outcome {
                 ReadOutcome::Reply(reply) => {
@@ -482,7 +481,7 @@ impl<C: Clock> Shell<C> {
 
     /// Makes the read at the head of a client's reply queue, which ran at `clock`, wait until log time has reached `stamp`.
     pub(crate) fn await_tick(&mut self, client: &Rc<Client>, stamp: UnixMillis, clock: UnixMillis) {
-        mark::reached(Mark::ReadAwaitedTick);
+        coverage::reached(Mark::ReadAwaitedTick);
         let waits = client.line.borrow_mut().await_stamp(stamp, clock, self.deadline());
         if let Some((ticket, deadline)) = waits {
             self.rounds.await_stamp(stamp, deadline, (Rc::clone(client), ticket));
@@ -723,7 +722,7 @@ impl<C: Clock> Shell<C> {
             let stirred = &mut self.stirred;
             let refusal = Reply::Error(refusal::ended(&end));
             let refused = |(client, ticket): Owner| {
-                mark::reached(Mark::RefusedAtEnd);
+                coverage::reached(Mark::RefusedAtEnd);
                 fill(&mut Vec::new(), &client, ticket, &refusal);
             };
             let unknown = |(client, ticket): Owner| {
@@ -742,7 +741,7 @@ impl<C: Clock> Shell<C> {
         let refuse = |(client, ticket): Owner| {
             let waits = client.line.borrow_mut().is_waiting_read(ticket);
             if waits {
-                mark::reached(Mark::ReadGivenUp);
+                coverage::reached(Mark::ReadGivenUp);
                 figures.refused += 1;
                 fill(stirred, &client, ticket, refusal);
             }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::coverage::{self, Mark};
 use steadfast_replication::gateway::{Intake, Piece};
 use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::PIECES_MAX;
@@ -88,10 +88,10 @@ impl<C: Clock> Shell<C> {
     /// Begins to write down the state as it is now.
     pub(crate) fn begin_snapshot(&mut self, pieces: mpsc::Sender<Piece>) {
         if self.batches.parcels_inflight() > 0 {
-            mark::reached(Mark::SnapshotWhileWriting);
+            coverage::reached(Mark::SnapshotWhileWriting);
         }
         if self.machine.next_deadline().is_some() {
-            mark::reached(Mark::SnapshotWithDeadlines);
+            coverage::reached(Mark::SnapshotWithDeadlines);
         }
         self.save_asked = false;
         let is_read = self.rdb_saves.awaits_snapshot() || self.dumps.are_promised();

@@ -2,8 +2,8 @@
 //! replicated settings and users. It serves clients only after that entry has committed. `config/stated.rs` decides which values to apply.
 
 use steadfast_core::acl::Part;
-use steadfast_core::stamp::UnixMillis;
-use steadfast_core::start_config::CONFIGURE;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::machine::start_config::CONFIGURE;
 use steadfast_replication::ports::Clock;
 
 use crate::config::stated::{StartKind, StartRecord, Values, subject, values_of};

@@ -2,11 +2,11 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::reply::Reply;
+use steadfast_core::script::monitor::ScriptMonitor;
 use steadfast_core::script::{ScriptEngine, Surroundings};
-use steadfast_core::script_monitor::ScriptMonitor;
 use steadfast_lua::Engine;
 
 /// The one adapter of both, also in the simulator.

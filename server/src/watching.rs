@@ -4,9 +4,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
 use steadfast_replication::ports::Clock;
 
 use crate::activity::{Finished, Running, nanos};

@@ -1,7 +1,7 @@
 //! What stands for the values of a syntax: `key`, `member`, `seconds`. A word that no line here knows ends the test that draws it.
 
+use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::commands::{CommandSpec, Group, group_of};
-use steadfast_core::hash::SLOTS;
 use steadfast_core::script::sha1_hex;
 
 use crate::grammar::Slot;

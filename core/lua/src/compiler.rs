@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::{Called, INSTRUCTIONS_PER_SECOND, ScriptFailure, ScriptHost};
 
 use crate::arguments::quoted;

@@ -2,8 +2,8 @@
 
 use std::cell::{Cell, RefCell};
 
-use steadfast_core::functions::Function;
 use steadfast_core::script::ScriptHost;
+use steadfast_core::script::functions::Function;
 
 use crate::meter::Meter;
 

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::number::parse_double;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_double;
+use steadfast_core::base::reply::Reply;
 
 use crate::meter::VALUE_INSTRUCTIONS;
 use crate::numbers::{canonical, print_score, truncate};

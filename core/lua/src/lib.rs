@@ -19,9 +19,9 @@ mod vm;
 
 use std::rc::Rc;
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::functions::Function;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::script::functions::Function;
 use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost};
 
 use crate::compiler::{Compiled, Compiler, Failed};

@@ -5,7 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::{BYTES_PER_INSTRUCTION, ScriptHost};
 
 /// The cost of converting one value between Lua and another format, in instructions.

@@ -1,7 +1,7 @@
 //! Prints and parses numbers as C and Redis do, without the C library, so that every platform gives the same results.
 
 use smallvec::SmallVec;
-use steadfast_core::number::print_double;
+use steadfast_core::base::number::print_double;
 
 use crate::meter::{Meter, VALUE_INSTRUCTIONS};
 

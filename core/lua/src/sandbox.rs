@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::ffi::CStr;
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::{Called, ScriptHost};
 
 use crate::arguments::{Result, error, quoted};

@@ -5,9 +5,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::selector::Selector;
-use super::uses::{Uses, uses};
-use crate::commands::{Categories, CommandSpec, Flags, Group};
-use crate::error::ReplyError;
+use crate::base::error::ReplyError;
+use crate::commands::{CommandSpec, Flags, Group};
+use crate::spec::categories::Categories;
+use crate::spec::key_access::{Uses, uses};
 
 /// Bytes of a key or channel that the ACL log keeps.
 const OBJECT_BYTES_MAX: usize = 1024;

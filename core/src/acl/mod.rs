@@ -3,12 +3,9 @@
 //! holds, and scripts call nothing that their user may not.
 
 mod check;
-mod guard;
-mod names;
 mod part;
 mod selector;
 mod user;
-mod uses;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -16,14 +13,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub use check::{Asked, Denied};
-pub(crate) use guard::{Attempt, Origin, check_first_state};
-pub use guard::{Changed, Context, Denial};
-pub use names::is_known;
 pub use part::Part;
 pub use user::{PasswordHash, RuleError, User, hash_of_password, hex};
-pub use uses::{Uses, uses};
 
-use crate::xxh3::xxh3_128;
+use crate::base::xxh3::xxh3_128;
+use crate::state::permissions::{Changed, Denial};
 
 /// Everybody who has said no other name.
 pub const DEFAULT: &[u8] = b"default";

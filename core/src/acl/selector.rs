@@ -6,11 +6,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::RuleError;
-use super::names::{Named, named, speaks_of};
-use super::uses::Uses;
-use crate::commands::Categories;
-use crate::commands::args::keyword;
-use crate::glob;
+use crate::base::glob;
+use crate::spec::args::keyword;
+use crate::spec::categories::Categories;
+use crate::spec::key_access::Uses;
+use crate::spec::local_commands::{Named, named, speaks_of};
 
 /// `+get`, `-@dangerous` or `+select|0`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,7 +61,7 @@ fn as_name(word: &[u8]) -> Result<&str, RuleError> {
 
 impl Selector {
     /// One that allows nothing, or all channels where that is the default (`acl-pubsub-default`).
-    pub(super) fn new(all_channels: bool) -> Self {
+    pub(crate) fn new(all_channels: bool) -> Self {
         Self { all_channels, ..Self::default() }
     }
 

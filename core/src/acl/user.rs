@@ -8,8 +8,8 @@ use sha2::{Digest, Sha256};
 
 use super::check::{Asked, Denied};
 use super::selector::Selector;
-use crate::commands::args::keyword;
-use crate::work::{self, FREE_PASSES};
+use crate::base::cost::{self, FREE_PASSES};
+use crate::spec::args::keyword;
 
 /// Limit on the passwords, selectors, patterns and command rules of one user. Adding a rule or checking a key visits all of them.
 const RULES_MAX: usize = 4096;
@@ -34,7 +34,7 @@ pub enum RuleError {
     NoHash,
     /// `+config|get|x`.
     ArgumentOfSubcommand,
-    /// The pattern fails `glob::check`.
+    /// The pattern fails `base::glob::check`.
     PatternTooComplex,
     /// The user would have more rules than the limit.
     TooManyRules,
@@ -158,7 +158,7 @@ impl User {
         let words = rules.iter().flat_map(|rule| rule.split(u8::is_ascii_whitespace));
         let (count, bytes) =
             words.fold((0, 0), |(count, bytes), word| (count + 1, bytes + word.len()));
-        let own_bytes: usize = self.rules().iter().map(|rule| work::SEARCH + 8 * rule.len()).sum();
+        let own_bytes: usize = self.rules().iter().map(|rule| cost::SEARCH + 8 * rule.len()).sum();
         own_bytes + (self.rule_count() + count).min(RULES_MAX) * (16 * count + bytes)
     }
 
@@ -226,7 +226,7 @@ impl User {
     /// # Errors
     /// What it may not: the command, or the last key or channel that no selector allows.
     pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
-        if self.excess_work_to_check(asked) as u64 > work::EXCESS_MAX {
+        if self.excess_work_to_check(asked) as u64 > cost::EXCESS_MAX {
             return Err(Denied::TooMuchWork);
         }
         let mut denied = None;

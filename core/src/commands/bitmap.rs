@@ -1,19 +1,20 @@
 //! Strings as arrays of bits: the first bit is the highest one of the first byte. What lies behind a string's end is 0. Table first;
-//! handlers below in the same order. `crate::bits` counts and finds. Scripts: tests/scripts/bitmap.
+//! handlers below in the same order. `crate::types::bitmap` counts and finds. Scripts: tests/scripts/bitmap.
 
 use alloc::vec::Vec;
 
-use super::args::Args;
-use super::repetition::{STRING_WORK_PER_BYTE, check_repeated_keys};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
-use crate::access::{Expiry, Txn, View};
-use crate::bits::{self, Encoding, Overflow};
-use crate::error::{ReplyError, Result};
-use crate::events::Class;
-use crate::number::parse_int;
-use crate::record::STRING_BYTES_MAX;
-use crate::reply::Reply;
-use crate::work::{self, FREE_PASSES};
+use super::options::reply_limit::{STRING_WORK_PER_BYTE, check_repeated_keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use crate::base::cost::{self, FREE_PASSES};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::state::notify::Class;
+use crate::txn::{Expiry, Txn, View};
+use crate::types::bitmap::{self, Encoding, Overflow};
+use crate::types::value::STRING_BYTES_MAX;
 
 /// Bits of the largest string.
 const BITS_MAX: i64 = 8 * STRING_BYTES_MAX as i64;
@@ -163,7 +164,7 @@ fn bitcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         return Ok(Reply::Int(0));
     };
     view.work().touch(((end - start) / 8) as usize);
-    Ok(Reply::Int(bits::count(&value, start, end) as i64))
+    Ok(Reply::Int(bitmap::count(&value, start, end) as i64))
 }
 
 /// One thing that BITFIELD does to a number: it is told, or changed.
@@ -237,7 +238,7 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let operations = operations(&mut args)?;
     let key_work = STRING_WORK_PER_BYTE * key.len();
-    work::check_excess(
+    cost::check_excess(
         operations.len().saturating_sub(FREE_PASSES),
         key_work,
         "it looks up a long key for each operation",
@@ -362,7 +363,7 @@ fn bitpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(range) = range(value.len(), start.unwrap_or(0), end.unwrap_or(-1), in_bits) else {
         return Ok(Reply::Int(-1));
     };
-    let found = bits::find(&value, bit == 1, range.start, range.end);
+    let found = bitmap::find(&value, bit == 1, range.start, range.end);
     view.work().touch(((found.unwrap_or(range.end) - range.start) / 8) as usize);
     // Without an end there are zeroes behind the string.
     let behind = (bit == 0 && end.is_none()).then_some(range.end);
@@ -372,7 +373,7 @@ fn bitpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 fn getbit<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, offset) = (args.bytes()?, offset_of(args.bytes()?, 0)?);
     let value = view.string(key)?.unwrap_or_default();
-    Ok(Reply::flag(bits::is_set(&value, offset)))
+    Ok(Reply::flag(bitmap::is_set(&value, offset)))
 }
 
 /// The key, the offset and the bit of a SETBIT.
@@ -392,7 +393,7 @@ fn setbit_no_op(view: &View<'_>, args: Args<'_>) -> Option<Reply<'static>> {
 
 /// Whether a value reaches so far, and has this bit there: to set it changes nothing.
 fn holds_bit(value: &[u8], offset: u64, bit: bool) -> bool {
-    offset / 8 < value.len() as u64 && bits::is_set(value, offset) == bit
+    offset / 8 < value.len() as u64 && bitmap::is_set(value, offset) == bit
 }
 
 fn setbit(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
@@ -401,7 +402,7 @@ fn setbit(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     if holds_bit(&value, offset, bit) {
         return Ok(Reply::flag(bit));
     }
-    let (at, was) = ((offset / 8) as usize, bits::is_set(&value, offset));
+    let (at, was) = ((offset / 8) as usize, bitmap::is_set(&value, offset));
     let (old, mask) = (value.get(at).copied().unwrap_or(0), 0x80 >> (offset % 8));
     let new = if bit { old | mask } else { old & !mask };
     tx.overwrite(key, at, &[new])?;

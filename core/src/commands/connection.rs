@@ -1,11 +1,11 @@
 //! Connection commands that need nothing but their arguments. Table first; handlers below in the same order.
 //! Scripts: tests/scripts/connection.
 
-use super::args::Args;
 use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
-use crate::access::View;
-use crate::error::Result;
-use crate::reply::Reply;
+use crate::base::error::Result;
+use crate::base::reply::Reply;
+use crate::spec::args::Args;
+use crate::txn::View;
 
 pub(super) const FAMILY: Family = Family {
     group: Group::Connection,

@@ -1,19 +1,20 @@
-//! Places in sorted sets. Table first; handlers below in the same order, and then what a search is told. `crate::geo` measures. Scripts:
-//! tests/scripts/geo.
+//! Places in sorted sets. Table first; handlers below in the same order, and then what a search is told. `crate::types::geo` measures.
+//! Scripts: tests/scripts/geo.
 
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::args::Args;
-use super::lookup::radius_target;
+use super::table::radius_target;
 use super::zset::member::zadd;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
-use crate::access::{Txn, View};
-use crate::collections::{Zset, ZsetRef};
-use crate::error::{ReplyError, Result};
-use crate::geo::{Point, Shape};
-use crate::number::{int_bytes, parse_double};
-use crate::reply::Reply;
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::{int_bytes, parse_double};
+use crate::base::reply::Reply;
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::txn::{Txn, View};
+use crate::types::geo::{Point, Shape};
+use crate::types::{Zset, ZsetRef};
 
 const NOT_A_PLACE: ReplyError = ReplyError::fixed("ERR could not decode requested zset member");
 

@@ -1,18 +1,19 @@
-//! HyperLogLog commands. Table first; handlers below in the same order. What the strings are says `crate::hyperloglog`. Scripts:
+//! HyperLogLog commands. Table first; handlers below in the same order. What the strings are says `crate::types::hyperloglog`. Scripts:
 //! tests/scripts/hyperloglog.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::args::Args;
-use super::repetition::{STRING_WORK_PER_BYTE, check_repeated_keys};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
-use crate::access::{Expiry, Txn, View};
-use crate::budget::REPLY_BYTES;
-use crate::error::{ReplyError, Result};
-use crate::events::Class;
-use crate::hyperloglog::{self as sketch, Damaged, Registers};
-use crate::reply::Reply;
+use super::options::reply_limit::{STRING_WORK_PER_BYTE, check_repeated_keys};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use crate::base::budget::REPLY_BYTES;
+use crate::base::error::{ReplyError, Result};
+use crate::base::reply::Reply;
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::state::notify::Class;
+use crate::txn::{Expiry, Txn, View};
+use crate::types::hyperloglog::{self as sketch, Damaged, Registers};
 
 /// No valid sparse HyperLogLog is longer: each register takes two bytes at most, and the header is short.
 const SPARSE_BYTES_VALID_MAX: usize = 3 * sketch::NO_REGISTERS.len();

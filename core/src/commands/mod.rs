@@ -1,65 +1,41 @@
 //! The command table: one entry a command, one file a family, handlers below each table.
 //! Dispatch, routing, COMMAND, key extraction, scripts and the documentation read it; nothing repeats it.
 
-use crate::access::{Txn, TypeName, View};
-pub use crate::blocking::{Awaits, Blocking, NothingCame, Wait};
-use crate::commands::args::Args;
-use crate::error::Result;
-use crate::reply::Reply;
+use crate::base::error::Result;
+use crate::base::reply::Reply;
+use crate::machine::blocking::{Awaits, Blocking, NothingCame};
+use crate::spec::args::Args;
+use crate::txn::{Txn, TypeName, View};
 
-pub(crate) mod acl;
-pub mod args;
 mod bitmap;
-mod categories;
-mod condition;
-pub(crate) mod config;
 mod connection;
-mod dump;
-mod expiry;
-mod fence;
-mod functions;
 mod generic;
 mod geo;
 mod hash;
-mod hash_expiry;
 mod hyperloglog;
-mod increx;
-mod key_flags;
-mod keyspace;
 mod list;
-mod list_blocking;
-mod list_moving;
-mod lookup;
-mod memory;
-mod no_op;
-mod object;
+mod options;
 mod pubsub;
-mod random;
-mod renamed;
-mod repetition;
-mod scan;
 mod scripting;
-mod server_in_script;
+pub(crate) mod server;
 mod set;
-mod sort;
 mod stream;
 mod string;
-mod throttle;
+mod table;
 mod zset;
 
-pub use categories::{Categories, use_of_data};
-pub(crate) use functions::function_stats;
-pub use hash_expiry::FIELD_DEADLINE_MAX;
-pub use key_flags::{KeyFlags, keys_with_flags};
-pub(crate) use keyspace::{OF_GATEWAYS, SELECT, selected};
-pub(crate) use lookup::{UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, is_container};
-pub use lookup::{
+pub use hash::ttl::FIELD_DEADLINE_MAX;
+pub(crate) use scripting::functions::function_stats;
+pub use server::in_script::REDIS_VERSION;
+pub(crate) use server::in_script::{SERVER_COMMAND_INSTRUCTIONS, server_command};
+pub(crate) use server::{OF_GATEWAYS, SELECT, selected};
+pub(crate) use table::{UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, is_container};
+pub use table::{
     check_arity, group_of, is_container_of, keys_of, lookup, named, resolve, resolve_in_script,
     unknown_subcommand, wrong_arity,
 };
-pub use renamed::Renamed;
-pub use server_in_script::REDIS_VERSION;
-pub(crate) use server_in_script::{SERVER_COMMAND_INSTRUCTIONS, server_command};
+
+use crate::spec::key_flags::KeyFlags;
 
 /// Redis's command groups, as `COMMAND DOCS` names them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -318,14 +294,14 @@ pub enum Handler {
         /// What serves it otherwise, from applied state.
         read: ReadHandler,
     },
-    /// Goes through the log, unless applied state shows that it would change nothing (`no_op.rs`).
+    /// Goes through the log, unless applied state shows that it would change nothing (`commands/options/no_op.rs`).
     Unless {
         /// Looks whether that is so.
         no_op: NoOpHandler,
         /// What runs it in the log.
         write: WriteHandler,
     },
-    /// Runs a script. A read-only script is served from applied state, and any other goes through the log (`script_reads.rs`).
+    /// Runs a script. A read-only script is served from applied state, and any other goes through the log (`machine/script_reads.rs`).
     Script {
         /// Whether the script that the first argument gives or names cannot write.
         is_read_only: fn(&View<'_>, &[u8]) -> bool,
@@ -368,27 +344,27 @@ pub struct Family<H: 'static = Handler> {
 /// Every family, in the order of docs/commands.md.
 pub const FAMILIES: &[Family] = &[
     bitmap::FAMILY,
-    condition::FAMILY,
+    string::condition::FAMILY,
     connection::FAMILY,
-    dump::FAMILY,
-    fence::FAMILY,
-    functions::FAMILY,
+    generic::dump::FAMILY,
+    string::fence::FAMILY,
+    scripting::functions::FAMILY,
     generic::FAMILY,
     geo::FAMILY,
     hash::FAMILY,
-    hash_expiry::FAMILY,
+    hash::ttl::FAMILY,
     hyperloglog::FAMILY,
-    increx::FAMILY,
-    keyspace::FAMILY,
+    string::increx::FAMILY,
+    server::FAMILY,
     list::FAMILY,
-    list_blocking::FAMILY,
-    list_moving::FAMILY,
-    memory::FAMILY,
-    object::FAMILY,
+    list::blocking::FAMILY,
+    list::multi_move::FAMILY,
+    server::memory::FAMILY,
+    generic::object::FAMILY,
     pubsub::FAMILY,
     scripting::FAMILY,
     set::FAMILY,
-    sort::FAMILY,
+    generic::sort::FAMILY,
     stream::FAMILY,
     stream::delete::FAMILY,
     stream::groups::FAMILY,
@@ -396,7 +372,7 @@ pub const FAMILIES: &[Family] = &[
     stream::nack::FAMILY,
     stream::read::FAMILY,
     string::FAMILY,
-    throttle::FAMILY,
+    string::throttle::FAMILY,
     zset::FAMILY,
     zset::blocking::FAMILY,
 ];

@@ -4,14 +4,15 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::args::Args;
-use super::lookup::wrong_subcommand;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
-use crate::access::{Txn, View};
-use crate::error::{ReplyError, Result};
-use crate::glob;
-use crate::pubsub::{Kind, SUBSCRIPTION_MEMORY_BYTES};
-use crate::reply::Reply;
+use super::table::wrong_subcommand;
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use crate::base::error::{ReplyError, Result};
+use crate::base::glob;
+use crate::base::reply::Reply;
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::state::pubsub::{Kind, SUBSCRIPTION_MEMORY_BYTES};
+use crate::txn::{Txn, View};
 
 type Run = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
 

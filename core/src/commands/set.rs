@@ -3,19 +3,23 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::args::Args;
-use super::no_op::nothing_to_pop;
-use super::repetition::{COLLECTION_WORK_PER_BYTE, check_difference, check_repeated_keys};
-use super::scan::{self, ScanOptions, Scanned};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys, random};
-use crate::access::{Txn, View};
-use crate::budget::{Budget, REPLY_BYTES};
-use crate::collections::{Set, SetRef};
-use crate::error::{ReplyError, Result};
-use crate::number::parse_int;
-use crate::reply::Reply;
-use crate::rng::Rng;
-use crate::work::FREE_PASSES;
+use super::options::no_op::nothing_to_pop;
+use super::options::random;
+use super::options::reply_limit::{
+    COLLECTION_WORK_PER_BYTE, check_difference, check_repeated_keys,
+};
+use super::options::scan::{self, ScanOptions, Scanned};
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use crate::base::budget::{Budget, REPLY_BYTES};
+use crate::base::cost::FREE_PASSES;
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::base::rng::Rng;
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::txn::{Txn, View};
+use crate::types::{Set, SetRef};
 
 /// SPOP that leaves less than one member of so many that it takes makes a new set of those that stay.
 const LEFT_ONE_OF: usize = 5;

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{By, EntryError, Reader, Watched, framed, put_call, put_length};
 use crate::acl::PasswordHash;
-use crate::stamp::UnixMillis;
+use crate::base::stamp::UnixMillis;
 
 /// Appends a request that is a transaction: its preconditions, then its calls as (database, argv).
 pub fn push_transaction(

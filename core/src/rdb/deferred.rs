@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use super::kind;
 use super::stream::{put_entries, put_metadata};
 use super::write::{put_length, put_string};
-use crate::collections::{self, Id, Sorted, Stream, length_and_rest};
-use crate::stamp::{Now, UnixMillis};
+use crate::base::stamp::{Now, UnixMillis};
+use crate::types::{self, Id, Sorted, Stream, length_and_rest};
 
 /// The most elements and bytes in a block. A block of a stream becomes one node, so these are the defaults of Redis for a node.
 const BLOCK_ELEMENTS_MAX: usize = 100;
@@ -67,7 +67,7 @@ impl DeferredValue {
             {
                 self.close_block();
             }
-            collections::put_length(&mut self.open.0, entry.len());
+            types::put_length(&mut self.open.0, entry.len());
             self.open.0.extend_from_slice(entry);
             self.open.1 += 1;
             self.elements += 1;

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 
 use super::read::Reader;
 use super::{Refusal, VERSION_WRITTEN, body, finish, write};
-use crate::budget::Budget;
-use crate::error::ReplyError;
+use crate::base::budget::Budget;
+use crate::base::error::ReplyError;
 
 /// What stands in front of a library.
 const LIBRARY: u8 = 245;

@@ -3,7 +3,7 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use crate::number::{int_bytes, parse_int, signed};
+use crate::base::number::{int_bytes, parse_int, signed};
 
 const HEADER_BYTES: usize = 6;
 const END: u8 = 0xFF;

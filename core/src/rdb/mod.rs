@@ -18,15 +18,16 @@ mod ziplist;
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use crate::budget::Budget;
-use crate::collections::{Entry, Id};
-use crate::error::ReplyError;
-use crate::record::{NEVER, Value};
-use crate::stamp::{Now, WallOffset};
-use read::Reader;
-
 pub use crc64::crc64;
 pub use deferred::DeferredValue;
+
+use read::Reader;
+
+use crate::base::budget::Budget;
+use crate::base::error::ReplyError;
+use crate::base::stamp::{Now, WallOffset};
+use crate::types::value::{NEVER, Value};
+use crate::types::{Entry, Id};
 
 /// The version that is written; of hashes whose fields have deadlines, which Redis 7.0 does not know.
 const VERSION_WRITTEN: u16 = 10;
@@ -169,13 +170,12 @@ pub fn put_length(out: &mut Vec<u8>, length: u64) {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-    use alloc::vec;
+    use alloc::{format, vec};
 
     use super::*;
-    use crate::access::TypeName;
-    use crate::collections::{End, Hash, Id, List, Set, Stream, Zset};
-    use crate::rng::Rng;
+    use crate::base::rng::Rng;
+    use crate::txn::TypeName;
+    use crate::types::{End, Hash, Id, List, Set, Stream, Zset};
 
     fn restore(payload: &[u8]) -> Result<Value, Refusal> {
         super::restore(payload, WallOffset(0), &Budget::default())
@@ -231,11 +231,7 @@ mod tests {
         for at in 1..=count {
             let (name, id) =
                 (if at % 7 == 0 { &b"rare"[..] } else { b"name" }, Id { ms: at / 3, seq: at });
-            stream.add(
-                id,
-                &[name, &word(at), b"n", b"-5"],
-                crate::collections::NodeLimits::DEFAULT,
-            );
+            stream.add(id, &[name, &word(at), b"n", b"-5"], crate::types::NodeLimits::DEFAULT);
         }
         stream.remove(Id { ms: 1, seq: 4 });
         let group = stream.ledger.add_group(b"group", Id { ms: 2, seq: 0 }, Some(5));

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::kind;
 use super::write::{put_length, put_string};
-use crate::record::{Value, tag};
+use crate::types::value::{Value, tag};
 
 /// The RDB type and the length that begin a value with this snapshot tag. `length` counts the bytes of a string or the elements of a
 /// collection. `None` for small collections, and for the types of [`super::DeferredValue`].

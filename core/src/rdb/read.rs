@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 
 use super::stream::read_stream;
 use super::{kind, listpack, lzf, ziplist};
-use crate::budget::Budget;
-use crate::collections::{End, Hash, List, Set, Zset};
-use crate::number::{int_bytes, parse_double, parse_int, signed};
-use crate::record::{STRING_BYTES_MAX, Value};
-use crate::stamp::WallOffset;
+use crate::base::budget::Budget;
+use crate::base::number::{int_bytes, parse_double, parse_int, signed};
+use crate::base::stamp::WallOffset;
+use crate::types::value::{STRING_BYTES_MAX, Value};
+use crate::types::{End, Hash, List, Set, Zset};
 
 /// The last deadline that Redis takes for a field, in milliseconds.
 const DEADLINE_MAX: u64 = (1 << 48) - 1;

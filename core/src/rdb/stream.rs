@@ -9,10 +9,10 @@ use alloc::vec::Vec;
 use super::read::Reader;
 use super::write::{put_bytes, put_length, put_string};
 use super::{kind, listpack};
-use crate::budget::Budget;
-use crate::collections::{Entry, Group, Id, NodeLimits, Stream};
-use crate::number::{int_bytes, parse_int};
-use crate::stamp::{UnixMillis, WallOffset};
+use crate::base::budget::Budget;
+use crate::base::number::{int_bytes, parse_int};
+use crate::base::stamp::{UnixMillis, WallOffset};
+use crate::types::{Entry, Group, Id, NodeLimits, Stream};
 
 /// A listpack stores shared field names once, but they are processed again for each entry. This limits the bytes processed, as a multiple
 /// of the listpack's size. A listpack of no more entries than this always passes.

@@ -4,10 +4,10 @@ use alloc::vec::Vec;
 
 use super::stream::put_stream;
 use super::{kind, listpack};
-use crate::collections::{Hash, HashForm, HashRef, List, Set, SetRef, Zset};
-use crate::number::{parse_int, print_double};
-use crate::record::{NEVER, Value};
-use crate::stamp::{Now, UnixMillis};
+use crate::base::number::{parse_int, print_double};
+use crate::base::stamp::{Now, UnixMillis};
+use crate::types::value::{NEVER, Value};
+use crate::types::{Hash, HashForm, HashRef, List, Set, SetRef, Zset};
 
 /// Bytes of a node of a list, if it has more than one element: `list-max-listpack-size -2`.
 const NODE_BYTES_MAX: usize = 8192;

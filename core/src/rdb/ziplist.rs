@@ -2,7 +2,7 @@
 
 use alloc::borrow::Cow;
 
-use crate::number::{int_bytes, signed};
+use crate::base::number::{int_bytes, signed};
 
 const END: u8 = 0xFF;
 /// Stands before a length of four bytes.

@@ -5,20 +5,20 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::frozen::Written;
-use super::{CHUNK_BYTES, Frozen, MAGIC, VERSION};
-use crate::canary::{Canary, is_planted};
-use crate::content::{Reached, read_piece};
-use crate::digest::deletion_term;
-use crate::eviction::TtlClass;
-use crate::hash::SLOTS;
-use crate::keyspace::{Database, Keyspace};
+use super::{CHUNK_BYTES, MAGIC, VERSION};
+use crate::base::canary::{Canary, is_planted};
+use crate::base::coverage::{self, Mark};
+use crate::base::key_hash::SLOTS;
+use crate::base::xxh3::xxh3_64;
+use crate::keyspace::cow::{Frozen, Written};
 use crate::machine::StateMachine;
-use crate::mark::{self, Mark};
-use crate::pubsub::Piece;
-use crate::record::{Content, Item, ItemRef, NEVER};
-use crate::scrub::Decay;
-use crate::xxh3::xxh3_64;
+use crate::state::eviction::TtlClass;
+use crate::state::pubsub::Piece;
+use crate::state::scrub::Decay;
+use crate::state::{Database, Keyspace};
+use crate::types::digest::deletion_term;
+use crate::types::value::{Content, Item, ItemRef, NEVER};
+use crate::types::value_reader::{Reached, read_piece};
 
 /// Slots without a key that cost as much as a byte written.
 const SLOTS_PER_BYTE: usize = 4;
@@ -214,7 +214,7 @@ impl Encoding {
 fn behind(item: usize, next: Option<Reached>) -> (usize, Reached) {
     match next {
         Some(reached) => {
-            mark::reached(Mark::SnapshotCutValue);
+            coverage::reached(Mark::SnapshotCutValue);
             (item, reached)
         }
         None => (item + 1, Reached::default()),
@@ -271,7 +271,7 @@ fn front(machine: &StateMachine) -> Vec<u8> {
             body.extend_from_slice(gateway.announced.as_bytes());
             if !is_planted(Canary::SnapshotLacksParts) {
                 if !gateway.joined.is_empty() {
-                    mark::reached(Mark::SnapshotWithParts);
+                    coverage::reached(Mark::SnapshotWithParts);
                 }
                 body.extend_from_slice(&gateway.joined);
             }
@@ -287,7 +287,7 @@ fn front(machine: &StateMachine) -> Vec<u8> {
     if !is_planted(Canary::SnapshotLacksWaiters) {
         section(&mut out, 9, |body| put(body, &[waiters.next_number()]));
         for (number, waiter) in waiters.iter() {
-            mark::reached(Mark::SnapshotWithWaiters);
+            coverage::reached(Mark::SnapshotWithWaiters);
             let kind = if waiter.again == NEVER { 10 } else { 16 };
             section(&mut out, kind, |body| waiter.encode(number, body));
         }

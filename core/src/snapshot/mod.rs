@@ -1,5 +1,5 @@
 //! The snapshot format, version 9. Slot by slot, in the state's own order, every section checksummed, the digest at the end.
-//! `encode` writes it in steps, between which the state moves on; `frozen` keeps what such a change replaces; `decode` reads it.
+//! `encode` writes it in steps, between which the state moves on; `cow` keeps what such a change replaces; `decode` reads it.
 //!
 //! ```text
 //! snapshot = magic "SFSTATE" · version u8 · section* , the last one of kind 6
@@ -22,12 +22,12 @@
 //!  12 deletions  known from u64 · (name of the key u64 · its last change u64)*  , see `deletions`
 //!  13 script    body, of one that is there by EVAL alone; the one that was not run for longest comes first
 //!  14 users     as `acl::Users` writes them; missing where nobody has touched them
-//!  15 library   of functions, as `functions::Library` has it
+//!  15 library   of functions, as `script::functions::Library` has it
 //!  16 waiter    looks again at u64 · as of kind 10
 //!  19 start record  node u64 · bytes, see `start_config`; it follows the node's gateway
 //! ```
 //!
-//! `type` says in which form a value is as well, and whether its key is lock-like and so has a TTL class (`record::tag`).
+//! `type` says in which form a value is as well, and whether its key is lock-like and so has a TTL class (`types::value::tag`).
 //! One that is a tree has `length` entries, each with its own length (7 bits a byte) in front, and a list says how its first element is
 //! numbered; any other has `length` bytes. A value longer than its section goes on in sections of kind 7 right behind, wherever it was cut.
 //! A slot may have several sections, in order; all sections of kind 4 come before the first of kind 5. A name may have several of kind 8.
@@ -36,14 +36,12 @@
 
 mod decode;
 mod encode;
-mod frozen;
 mod value;
 
 use core::fmt;
 
 pub use decode::{Dumped, DumpedPart, Restoring};
 pub(crate) use encode::{Encoding, encode};
-pub(crate) use frozen::{Frozen, Written};
 
 const MAGIC: &[u8; 7] = b"SFSTATE";
 const VERSION: u8 = 10;

@@ -5,14 +5,14 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::SnapshotError;
-use crate::canary::{Canary, is_planted};
-use crate::collections::{
+use crate::base::canary::{Canary, is_planted};
+use crate::base::stamp::Now;
+use crate::rdb::{self, DeferredValue};
+use crate::types::value::{Content, Value, tag};
+use crate::types::{
     BoxedSet, Hash, HashForm, Ints, List, ListTree, Packed, Set, Sorted, Stream, Timed, Zset,
     ZsetTree, length_and_rest,
 };
-use crate::rdb::{self, DeferredValue};
-use crate::record::{Content, Value, tag};
-use crate::stamp::Now;
 
 /// A value that is being read.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ const NO_VALUE: SnapshotError = SnapshotError::Damaged("a value that is none of 
 impl Reading {
     /// The value of a type and form; `first` numbers the elements of a list that is a tree. Of a hash it says how many fields have
     /// deadlines, and of a stream how long its ledger is.
-    pub(super) fn new(tag: u8, length: usize, first: i64) -> Result<Self, SnapshotError> {
+    pub(crate) fn new(tag: u8, length: usize, first: i64) -> Result<Self, SnapshotError> {
         let mut ends = 0;
         if [tag::HASH_TIMED_SMALL, tag::HASH_TIMED_LARGE, tag::STREAM].contains(&tag) {
             ends = usize::try_from(first).map_err(|_| NO_VALUE)?;

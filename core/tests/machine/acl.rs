@@ -3,16 +3,17 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use steadfast_core::acl::{Changed, Denial, User, Users, hash_of_password};
-use steadfast_core::commands::Renamed;
+use steadfast_core::acl::{User, Users, hash_of_password};
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::entry::aliases::Renamed;
 use steadfast_core::entry::{
     By, Unblock, encode_bootstrap_with, encode_register, push_by, push_command, push_transaction,
     push_unblock, push_with_password, raise_latest,
 };
+use steadfast_core::machine::start_config::CONFIGURE;
 use steadfast_core::machine::{Outcome, Sink};
-use steadfast_core::settings::Settings;
-use steadfast_core::stamp::UnixMillis;
-use steadfast_core::start_config::CONFIGURE;
+use steadfast_core::state::permissions::{Changed, Denial};
+use steadfast_core::state::settings::Settings;
 use steadfast_lua::Engine;
 
 use crate::world::{CLIENT, NO_LIMIT, NODE, Net, World, words};
@@ -345,7 +346,7 @@ fn gateways_are_told() {
     let body = "GET b;".repeat(100);
     let tell = |world: &mut World, batch: &[u8]| {
         let parcel = world.parcel(batch);
-        let stamp = steadfast_core::stamp::Stamp::new(UnixMillis(world.now), 1);
+        let stamp = steadfast_core::base::stamp::Stamp::new(UnixMillis(world.now), 1);
         let payload = steadfast_core::entry::encode_entry(stamp, [&parcel[..]]);
         let (index, mut news) = (world.machine.applied_index() + 1, News::default());
         world.machine.apply(index, &payload, &mut world.net, &mut news).expect("it is well formed");

@@ -11,13 +11,13 @@ use std::cell::{Cell, RefCell};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use steadfast_core::acl::User;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::commands::{CommandSpec, FAMILIES, resolve};
 use steadfast_core::entry::{Part, encode_entry, encode_parcel, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink};
 use steadfast_core::rdb;
-use steadfast_core::reply::Reply;
-use steadfast_core::settings::Settings;
-use steadfast_core::stamp::{Stamp, UnixMillis};
+use steadfast_core::state::settings::Settings;
 use steadfast_generate::{Dice, extreme_call, large_data};
 
 use crate::world::{CLIENT, NO_LIMIT, NODE, Words, World, batch, words};

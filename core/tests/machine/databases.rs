@@ -1,8 +1,8 @@
 //! Databases beyond the first 16, and the setting `databases`.
 
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Watched;
 use steadfast_core::machine::StateMachine;
-use steadfast_core::stamp::UnixMillis;
 
 use crate::allocations::peak_of;
 use crate::eviction::make_room;

@@ -4,15 +4,14 @@
 //! Scripts with a `# differs:` header and scripts in `log_time` describe intended differences and are not compared.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::env;
 use std::error::Error;
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
+use std::{env, fs};
 
 use goldenscript::{Command, Context, Runner};
 use steadfast_core::commands::FAMILIES;
-use steadfast_core::settings::Settings;
+use steadfast_core::state::settings::Settings;
 use steadfast_generate::is_judged;
 
 use crate::redis::{Redis, Wire};

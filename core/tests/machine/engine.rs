@@ -1,14 +1,14 @@
 //! The state machine's promises one by one, over its public border: time, expiry, WATCH, gateways, containment.
 //! Laws over random commands: `laws.rs`.
 
+use steadfast_core::base::key_hash::slot_of;
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{
     EntryError, Part, decode_op, encode_away, encode_bootstrap, encode_entry, encode_level,
     encode_parcel, encode_register, encode_retire, encode_tick, push_command,
 };
-use steadfast_core::hash::slot_of;
 use steadfast_core::machine::{GatewayState, SEMANTICS_LEVEL, StateMachine, WatchOutcome};
-use steadfast_core::settings::Settings;
-use steadfast_core::stamp::{Stamp, UnixMillis};
+use steadfast_core::state::settings::Settings;
 
 use crate::world::{Heard, NODE, Net, START, World, batch, snapshot_of, words};
 

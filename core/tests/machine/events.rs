@@ -82,11 +82,11 @@ fn restored_keys_are_new() {
     world.say("RPUSH l 1");
     let payload = {
         let argv: [&[u8]; 2] = [b"DUMP", b"l"];
-        let time = steadfast_core::stamp::UnixMillis(world.now);
+        let time = steadfast_core::base::stamp::UnixMillis(world.now);
         match world.machine.read(0, &argv, time, 0) {
-            steadfast_core::machine::ReadOutcome::Reply(steadfast_core::reply::Reply::Bulk(
-                bytes,
-            )) => bytes.to_vec(),
+            steadfast_core::machine::ReadOutcome::Reply(
+                steadfast_core::base::reply::Reply::Bulk(bytes),
+            ) => bytes.to_vec(),
             other => panic!("{other:?}"),
         }
     };

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::encode_retire;
-use steadfast_core::eviction::{self, Victim};
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::eviction::{self, Victim};
 
 use crate::world::{NODE, Words, World, words};
 

@@ -1,8 +1,8 @@
 //! Which keys eviction spares: lock-like keys within their share, queues without a TTL, and the keys of `evict-protect-keys`.
 
 use steadfast_core::entry::{encode_bootstrap, encode_register};
-use steadfast_core::eviction;
-use steadfast_core::settings::Settings;
+use steadfast_core::state::eviction;
+use steadfast_core::state::settings::Settings;
 
 use crate::eviction::{choose, make_room, with};
 use crate::world::{NODE, Words, World, words};

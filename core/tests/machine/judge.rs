@@ -1,7 +1,7 @@
 //! What Redis has to answer, given what we have: the same, but for the exceptions that stand here, each with its reason. What was chosen by
 //! chance is looked up there, and what was taken by chance is taken there, too, so that both go on from the same state.
 
-use steadfast_core::number::{parse_double, print_double};
+use steadfast_core::base::number::{parse_double, print_double};
 use steadfast_generate::{Call, Words};
 
 use crate::script::Answer;

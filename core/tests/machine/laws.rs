@@ -3,17 +3,16 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{
     Body, EntryError, Op, Parcel, Part, Watched, decode_batch, decode_entry, decode_op,
     encode_away, encode_bootstrap, encode_entry, encode_level, encode_parcel, encode_register,
     encode_retire, encode_tick, push_command, push_transaction,
 };
 use steadfast_core::machine::{ReadOutcome, StateMachine};
-use steadfast_core::reply::Reply;
-use steadfast_core::settings::Settings;
 use steadfast_core::snapshot::Restoring;
-use steadfast_core::stamp::{Stamp, UnixMillis, WallOffset};
+use steadfast_core::state::settings::Settings;
 
 use crate::world::{Heard, NODE, Words, World, batch, snapshot_of, words};
 

@@ -1,10 +1,10 @@
 //! What neither golden scripts nor random commands tell apart: types that only RESP3 has, cursors over what changes, and commands that
 //! change nothing and must leave no trace.
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
 
 use crate::script::Answer;
 use crate::twins::Twins;

@@ -1,11 +1,11 @@
 //! Read-only scripts that one node runs alone: they must never change the replicated state.
 
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::resolve;
 use steadfast_core::entry::push_transaction;
-use steadfast_core::pubsub::Subscriber;
+use steadfast_core::machine::script_reads::{ScriptRead, ScriptReadOutcome};
 use steadfast_core::script::sha1_hex;
-use steadfast_core::script_reads::{ScriptRead, ScriptReadOutcome};
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::pubsub::Subscriber;
 use steadfast_lua::Engine;
 
 use crate::world::{CLIENT, NO_LIMIT, NODE, Net, START, Words, World, show, words};

@@ -1,11 +1,11 @@
 //! Two machines that apply the same commands and must agree: one answers, the other only applies. A write that the state takes for a no-op
 //! must turn out to be one.
 
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::commands::{Handler, resolve};
 use steadfast_core::entry::{encode_entry, encode_tick, push_command, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink};
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::{Stamp, UnixMillis};
 
 use crate::script::Answer;
 use crate::world::{Heard, NO_LIMIT, NODE, Net, Words, World};

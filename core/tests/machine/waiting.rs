@@ -1,7 +1,7 @@
 //! Requests that wait for time to bring them something: when the leader has to tell them the time.
 
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::encode_tick;
-use steadfast_core::stamp::UnixMillis;
 
 use crate::world::{START, World};
 

@@ -1,9 +1,9 @@
 //! Clients and files see wall time; TTLs and idle times count in log time, and a step of the offset between them leaves those alone.
 
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::reply::Reply;
 use steadfast_core::snapshot::{DumpedPart, Restoring};
-use steadfast_core::stamp::UnixMillis;
 
 use crate::world::{START, World, words};
 

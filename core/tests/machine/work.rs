@@ -4,9 +4,10 @@
 
 use proptest::prelude::*;
 use steadfast_core::acl::{Asked, Denied, RuleError, User};
+use steadfast_core::base::glob;
 use steadfast_core::commands::{Group, resolve};
 use steadfast_core::entry::push_transaction;
-use steadfast_core::{glob, rdb};
+use steadfast_core::rdb;
 use steadfast_lua::Engine;
 
 use crate::world::{CLIENT, NO_LIMIT, Net, Words, World, words};

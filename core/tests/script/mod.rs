@@ -6,8 +6,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use steadfast_core::number::print_double;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::number::print_double;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::script::sha1_hex;
 
 /// Where the scripts are, a folder a group of commands.

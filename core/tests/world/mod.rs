@@ -5,20 +5,20 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{
     Part, Watched, encode_bootstrap, encode_entry, encode_parcel, encode_register, push_command,
     push_transaction,
 };
-use steadfast_core::error::ReplyError;
-use steadfast_core::functions::Function;
 use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine, WatchOutcome};
-use steadfast_core::pubsub::Subscriber;
-use steadfast_core::reply::Reply;
+use steadfast_core::script::functions::Function;
+use steadfast_core::script::monitor::ScriptMonitor;
 use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost, Surroundings};
-use steadfast_core::script_monitor::ScriptMonitor;
-use steadfast_core::settings::Settings;
-use steadfast_core::stamp::{Stamp, UnixMillis, WallOffset};
-use steadfast_core::touched::Touched;
+use steadfast_core::state::local::tracking::Touched;
+use steadfast_core::state::pubsub::Subscriber;
+use steadfast_core::state::settings::Settings;
 
 /// The node whose gateway the tests drive.
 pub const NODE: u64 = 1;

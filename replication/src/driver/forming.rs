@@ -1,6 +1,6 @@
 //! The driver before its node belongs to a cluster: it feeds `Forming` with what peers say, and stores the secret and the result.
 
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::{ReplicationConfig, Running};
 use crate::electorate::Electorate;
@@ -199,7 +199,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     pub(super) fn bar(&mut self, why: Barred) -> Result<(), String> {
         if self.meta.barred.is_none() {
             if why == Barred::Removed {
-                mark::reached(Mark::RemovedNodeTold);
+                coverage::reached(Mark::RemovedNodeTold);
             }
             self.meta.barred = Some(why);
             return self.save_meta(true);

@@ -19,9 +19,16 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::settings::Settings;
+use steadfast_core::state::settings::Settings;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
+
+pub use open::{OpenError, Opened, Writer, open};
+
+use log_link::LogLink;
+use members::Standing;
+use outbound::Outbound;
+use underway::Underway;
 
 use crate::durations::Durations;
 use crate::event::{Input, Output};
@@ -36,12 +43,6 @@ use crate::storage::{
 };
 use crate::transport::{Admission, Identity, Links, PeerEvent};
 use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
-
-use log_link::LogLink;
-use members::Standing;
-pub use open::{OpenError, Opened, Writer, open};
-use outbound::Outbound;
-use underway::Underway;
 
 /// What a forming peer said counts for one to two of these; nodes greet each other more often, also where one does not answer at first.
 const HEARD_FOR: Duration = Duration::from_secs(2);

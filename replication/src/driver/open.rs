@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 
 use super::log_link::LOG_MESSAGES_MAX;
@@ -188,7 +188,7 @@ impl Logged {
 
 /// The data directory can't be used.
 fn refused(error: StoreError) -> OpenError {
-    mark::reached(match &error {
+    coverage::reached(match &error {
         StoreError::Damaged { .. } => Mark::StartRefusedDamaged,
         StoreError::Io { .. } => Mark::StartRefusedByDisk,
         StoreError::Copied { .. } | StoreError::Mixed { .. } | StoreError::Displaced { .. } => {

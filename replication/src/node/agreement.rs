@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
 use crate::checkpoints::{CHECKPOINT_EVERY_MS, Checkpoint, Finding, ReportKind, StateReport};
@@ -159,7 +159,7 @@ impl Node {
         match self.checkpoints.judge(own_id, index, &self.undiverged_voters(), is_quorum) {
             Finding::Open => {}
             Finding::Agreed => {
-                mark::reached(Mark::StatesCompared);
+                coverage::reached(Mark::StatesCompared);
                 self.checkpoints.confirm(index);
             }
             Finding::Diverged(digest) => self.diverge(Checkpoint { index, digest }),
@@ -177,7 +177,7 @@ impl Node {
     /// Makes this leader's digest win at an index where no digest has a majority.
     fn decide(&mut self, index: u64, opponents: &[u64]) {
         if !opponents.is_empty() {
-            mark::reached(Mark::LeaderStateChosen);
+            coverage::reached(Mark::LeaderStateChosen);
             tracing::error!(
                 "the states of the voters differ at entry {index} and none has a majority: the state of this leader wins, and nodes \
                  {opponents:?} replace theirs. A script whose result depends on the node, or a bug, can cause this"

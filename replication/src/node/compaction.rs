@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raft::{SnapshotStatus, StateRole, Storage as _};
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::{Node, NodeConfig, repair};
 use crate::event::Output;
@@ -161,7 +161,7 @@ impl Node {
         self.snapshot_from = if self.no_space { self.ticks + SNAPSHOT_RETRY_TICKS } else { 0 };
         if meta.index < self.snapshot_index() {
             // A leader's snapshot was taken on while the own one was being saved: the log does not reach back to the own one.
-            mark::reached(Mark::SnapshotOvertaken);
+            coverage::reached(Mark::SnapshotOvertaken);
             return;
         }
         // Raft may still look at what it has not been told to be applied.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use steadfast_core::settings::Settings;
+use steadfast_core::state::settings::Settings;
 
 use crate::checkpoints::Checkpoint;
 use crate::event::Known;

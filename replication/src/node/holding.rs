@@ -2,7 +2,7 @@
 //! as it comes has to wait with the leader.
 
 use raft::StateRole;
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
 use crate::event::Output;
@@ -20,7 +20,7 @@ impl Node {
         let waiting = store.from(self.applied + 1).take_while(|entry| entry.index <= committed);
         let is_laden = waiting.map(|entry| entry.data.len() as u64).sum::<u64>() > held_max;
         if is_laden {
-            mark::reached(Mark::AppendsUnheard);
+            coverage::reached(Mark::AppendsUnheard);
         }
         is_laden
     }
@@ -54,7 +54,7 @@ impl Node {
         self.raw.mut_store().has_read(first, entries);
         for (id, mut next) in self.next_of_others() {
             while read.contains(&next) {
-                mark::reached(Mark::EntriesReadAgain);
+                coverage::reached(Mark::EntriesReadAgain);
                 self.raw.raft.send_append(id);
                 let before = next;
                 next = self.raw.raft.prs().get(id).map_or(0, |progress| progress.next_idx);

@@ -1,9 +1,9 @@
 //! What entries mean: a later semantics level begins with an entry of its own, once every member runs a release that knows it.
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::entry;
-use steadfast_core::mark::{self, Mark};
 
 use super::Node;
 use crate::session::Sessions;
@@ -48,7 +48,7 @@ impl Node {
         let all_know = least.unwrap_or(u32::MAX).min(self.config.level);
         let level = if is_planted(Canary::LevelUnasked) { self.config.level } else { all_know };
         if level > reached {
-            mark::reached(Mark::LevelRaised);
+            coverage::reached(Mark::LevelRaised);
             self.gather(own, Bytes::from(entry::encode_level(level)));
         }
     }

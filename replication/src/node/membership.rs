@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::StateRole;
 use raft::eraftpb::{self, ConfChangeTransition, ConfChangeType};
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
 use super::ready::is_change;
@@ -224,7 +224,7 @@ impl Node {
         }
         if self.membership().is_joint() {
             if self.propose_change(&[], &[]).is_ok() {
-                mark::reached(Mark::JointConsensusEnded);
+                coverage::reached(Mark::JointConsensusEnded);
             }
             return;
         }
@@ -236,7 +236,7 @@ impl Node {
         let (changes, leaves_itself) = self.due_changes(&in_time);
         if !changes.is_empty() {
             if self.propose_change(&changes, &[]).is_ok() {
-                mark::reached(Mark::LearnerPromoted);
+                coverage::reached(Mark::LearnerPromoted);
             }
         } else if leaves_itself {
             self.step_aside(); // whoever leads next takes it out
@@ -404,7 +404,7 @@ impl Node {
             membership.voters,
             membership.learners
         );
-        mark::reached(Mark::MembershipChanged);
+        coverage::reached(Mark::MembershipChanged);
         self.raw.mut_store().set_membership(entry.index, membership);
         Ok(())
     }

@@ -20,20 +20,21 @@ mod silence;
 mod time;
 mod transfer;
 
-pub use config::{NodeConfig, NodeStart, Replayed};
-pub use membership::Change;
-use membership::Changes;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use raft::{CAMPAIGN_TRANSFER, Config, RawNode, ReadOnlyOption, StateRole};
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Op, Part};
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::stamp::{Stamp, UnixMillis};
+
+pub use config::{NodeConfig, NodeStart, Replayed};
+pub use membership::Change;
+
+use membership::Changes;
 
 use crate::checkpoints::Checkpoints;
 use crate::event::{Input, Output, TimeWord};
@@ -410,7 +411,7 @@ impl Node {
         let campaigns = self.raw.raft.state != StateRole::Leader
             && self.raw.raft.election_elapsed + 1 >= ticks + drawn;
         if campaigns && waits {
-            mark::reached(Mark::LeadingForgone);
+            coverage::reached(Mark::LeadingForgone);
         }
         !campaigns || !waits && !self.abstention.binds(now)
     }
@@ -440,7 +441,7 @@ impl Node {
             if self.is_rejoining() {
                 return; // it knows, and has asked the leader to forget it
             }
-            mark::reached(Mark::ConfirmedEntryLost);
+            coverage::reached(Mark::ConfirmedEntryLost);
             // The leader knows that this node had confirmed more than its log holds: raft would panic.
             self.ended = true;
             return self.outputs.push_back(Output::LogLost(format!(
@@ -503,7 +504,7 @@ impl Node {
         let withheld = kinds.contains(&message.get_msg_type())
             && (self.is_rejoining() || !is_transfer && self.abstention.binds(now));
         if withheld {
-            mark::reached(Mark::VoteWithheld);
+            coverage::reached(Mark::VoteWithheld);
         }
         withheld
     }
@@ -571,7 +572,7 @@ impl Node {
         if !is_planted(Canary::RestoreForgets) {
             handed_out.for_each(|entry| {
                 sessions.follow(&entry.data);
-                mark::reached(Mark::HandedOutWhileRestoring);
+                coverage::reached(Mark::HandedOutWhileRestoring);
             });
         }
         self.committed = Some(sessions);
@@ -714,7 +715,7 @@ impl Node {
             if let Err(error) = self.raw.propose(Vec::new(), payload) {
                 // Only while leadership is being handed over. The gateways send again; what was admitted here is forgotten.
                 tracing::debug!("an entry was not taken: {error}");
-                mark::reached(Mark::ProposalDropped);
+                coverage::reached(Mark::ProposalDropped);
                 if !is_planted(Canary::RefusedCountsAsLogged) {
                     self.admitted = None;
                 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
 use crate::event::Output;
@@ -66,7 +66,7 @@ impl Node {
         (answer.to, answer.from) = (asked.from, self.config.node_id);
         (answer.term, answer.index) = (self.term(), self.commit_index());
         answer.entries.clone_from(&asked.entries);
-        mark::reached(Mark::PeersReadByLease);
+        coverage::reached(Mark::PeersReadByLease);
         self.send(now, answer);
         true
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::StateRole;
 use raft::eraftpb::{self, MessageType};
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
 
 use super::{Node, Unpersisted};
 use crate::event::Output;

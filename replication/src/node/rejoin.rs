@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
 use crate::electorate::Electorate;
@@ -139,7 +139,7 @@ impl Node {
     /// The identity says that this node has all again.
     pub(super) fn rejoin_ended(&mut self) {
         if self.rejoining.take_if(|_| self.rejoined).is_some() {
-            mark::reached(Mark::NodeRejoined);
+            coverage::reached(Mark::NodeRejoined);
         }
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::eraftpb::MessageType;
 use raft::{ProgressState, Storage as _};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::{COMMITTED_BYTES_MAX, Node, ready};
 use crate::checkpoints::{Checkpoint, ReportKind};
@@ -169,7 +169,7 @@ impl Node {
 
     /// This node's digest has lost against `winner`.
     pub(super) fn diverge(&mut self, winner: Checkpoint) {
-        mark::reached(Mark::StateDiverged);
+        coverage::reached(Mark::StateDiverged);
         let (id, index, now) = (self.config.node_id, winner.index, self.ticks);
         let window = REPEAT_WINDOW.div_duration_f64(self.config.tick) as u64;
         self.checkpoints.withdraw_own();
@@ -318,7 +318,7 @@ impl Node {
                 self.repair.phase = Phase::Replaying { sent: index, is_busy: false };
             }
             Phase::Finishing => {
-                mark::reached(Mark::StateRepaired);
+                coverage::reached(Mark::StateRepaired);
                 tracing::warn!(
                     "the diverged state was replaced: this node serves again from entry {index}"
                 );

@@ -3,9 +3,9 @@
 //! numbers.
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::entry;
-use steadfast_core::mark::{self, Mark};
 
 use super::Node;
 
@@ -58,7 +58,7 @@ impl Node {
             if is_planted(Canary::SilentKept) {
                 continue;
             }
-            mark::reached(Mark::GatewayGivenUp);
+            coverage::reached(Mark::GatewayGivenUp);
             tracing::info!("node {node} is silent: what its clients wait for is given up");
             self.gather(own, Bytes::from(entry::encode_retire(node, incarnation)));
         }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use steadfast_core::mark::{self, Mark};
-use steadfast_core::stamp::WallOffset;
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::stamp::WallOffset;
 
 use super::{Node, NodeStart};
 use crate::log_clock::LogClock;
@@ -67,7 +67,7 @@ impl Node {
     fn step_wall_time(&mut self, offset: WallOffset, error_us: i64) -> WallOffset {
         // Rounded up: while wall time is behind a client's clock, PTTL exceeds what the client asked for with PXAT.
         let step_ms = error_us.saturating_add(999).div_euclid(1000);
-        mark::reached(Mark::WallTimeStepped);
+        coverage::reached(Mark::WallTimeStepped);
         tracing::warn!(
             "the clocks of a majority differ from the cluster's wall time, which steps by {:+.3} s. Keys keep their remaining TTLs",
             step_ms as f64 / 1e3

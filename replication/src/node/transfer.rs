@@ -2,8 +2,8 @@
 //! asks, when its disk is full, and when its disk stays slower than a follower's.
 
 use raft::StateRole;
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
 
@@ -88,7 +88,7 @@ impl Node {
         let best = self.successor(|id| to.is_none_or(|to| id == to));
         let Some(id) = best.filter(|id| to.is_none_or(|to| *id == to)) else { return false };
         self.raw.transfer_leader(id);
-        mark::reached(Mark::LeadershipOffered);
+        coverage::reached(Mark::LeadershipOffered);
         true
     }
 

@@ -1,7 +1,7 @@
 //! The state of a leader's snapshot goes to the disk as it comes: memory need not hold it beside the state that it replaces.
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 

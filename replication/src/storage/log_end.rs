@@ -11,9 +11,7 @@
 //! a torn write leaves a valid one. See docs/decisions/2026-12-26-the-end-of-the-log-is-recorded.md.
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
-
-use crate::ports::{Disk, File};
+use steadfast_core::base::canary::{Canary, is_planted};
 
 use super::files::{birth_of, read_front, read_part, remove_if_there};
 use super::origin::{self, Origin};
@@ -21,6 +19,7 @@ use super::record::{HEADER_BYTES, Place, SECTOR_BYTES, SegmentHeader};
 use super::recovery::{Scan, scan_segment};
 use super::segment::{segment_name, segment_of};
 use super::{Doing, NodeMeta, Reader, StoreError, is_no_space, reserve, snapshot};
+use crate::ports::{Disk, File};
 
 const MAGIC: &[u8; 8] = b"SFEND\0\0\x01";
 pub(super) const NAME: &str = "end-of-log";

@@ -9,16 +9,15 @@
 use std::io;
 
 use prost::Message as _;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
 
+use super::files::{birth_of, read_whole, remove_if_there};
+use super::{Doing, Reader, StoreError};
 use crate::checkpoints::Checkpoint;
 use crate::electorate::Electorate;
 use crate::ports::{Disk, File};
 use crate::roster::Roster;
 use crate::secret::ClusterSecret;
-
-use super::files::{birth_of, read_whole, remove_if_there};
-use super::{Doing, Reader, StoreError};
 
 const MAGIC: &[u8; 8] = b"SFMETA\0\x05";
 pub(super) const NAME: &str = "meta";

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::coverage::{self, Mark};
 
 use crate::roster::Roster;
 
@@ -262,7 +262,7 @@ impl StoreError {
     }
 
     fn damaged(file: String, offset: u64, why: impl Into<String>) -> Self {
-        mark::reached(Mark::DamageFound);
+        coverage::reached(Mark::DamageFound);
         Self::Damaged { file, offset, why: why.into() }
     }
 }

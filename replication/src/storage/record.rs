@@ -24,7 +24,7 @@
 //! the segments before it can be deleted, and so that a snapshot that is gone is noticed.
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
 
 use super::{HardState, LogEntry, Reader};
 

@@ -13,10 +13,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
-
-use crate::ports::{Disk, File};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::belongings::{self, Belongings};
 use super::files::{read_exactly, read_front, remove_if_there};
@@ -35,6 +33,7 @@ use super::{
     Damage, Doing, HardState, LogConfig, LogEntry, SnapshotMeta, StoreError, copied, reserve,
     snapshot, unused,
 };
+use crate::ports::{Disk, File};
 
 /// Written again at once, of what nothing says was durable.
 const PIECE_BYTES: usize = 256 << 10;
@@ -174,7 +173,7 @@ fn read_directory(
     let unsure_from = unsure.map_or(scan.end, |(_, offset)| *offset);
     let new_base = entries_after(disk, &mut scan, index, term)?;
     if new_base {
-        mark::reached(Mark::InstallUnlogged);
+        coverage::reached(Mark::InstallUnlogged);
     }
     // What a copy holds of a later moment says nothing of where its log was read to.
     for head in &mut kept {
@@ -234,10 +233,10 @@ async fn settle<D: Disk>(
     };
     let leftovers = names.iter().filter(leftover).cloned();
     if names.iter().any(|name| name.as_bytes().ends_with(b".part")) {
-        mark::reached(Mark::PartRemoved);
+        coverage::reached(Mark::PartRemoved);
     }
     if !scan.stale.is_empty() {
-        mark::reached(Mark::CompactionResumed);
+        coverage::reached(Mark::CompactionResumed);
     }
     for name in leftovers.chain(scan.stale.iter().map(|segment| segment_name(*segment))) {
         remove_if_there(&*store.disk, &name)?;
@@ -272,7 +271,7 @@ async fn open_anew<D: Disk>(
     meta: &NodeMeta,
     why: String,
 ) -> Result<(LogStore<D>, Recovered), StoreError> {
-    mark::reached(Mark::DamageSetAside);
+    coverage::reached(Mark::DamageSetAside);
     let meta = set_aside(&disk, meta).await?;
     let note = format!(
         "{why}. What is damaged is kept under names that begin with `damaged-` until this node has all its data back from the others; \
@@ -498,7 +497,7 @@ pub(super) fn judge_tail(
             return Err(StoreError::damaged(name, scan.end, why));
         }
     }
-    mark::reached(Mark::TornTailCut);
+    coverage::reached(Mark::TornTailCut);
     scan.note = Some(format!(
         "{name}: a write that was under way at the end was cut off at byte {}; it had not been acknowledged as durable",
         scan.end
@@ -528,7 +527,7 @@ fn choose_snapshot(
                 break;
             }
             Err(error) => {
-                mark::reached(Mark::SnapshotPassedOver);
+                coverage::reached(Mark::SnapshotPassedOver);
                 notes.push(format!("passed over a snapshot: {error}"));
                 first_error = first_error.or(Some(error));
             }
@@ -643,7 +642,7 @@ async fn reopen_last<D: Disk>(
     let mut file = store.disk.open(&name).doing(doing)?;
     let mut piece = vec![0; PIECE_BYTES];
     if !unsure.is_empty() {
-        mark::reached(Mark::UnsureRewritten);
+        coverage::reached(Mark::UnsureRewritten);
     }
     let mut at = unsure.start;
     while at < unsure.end {

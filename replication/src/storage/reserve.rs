@@ -3,11 +3,11 @@
 //! The file `reserve` holds nothing but its place. When the identity finds no room, it is given up piece by piece, and taken again after:
 //! what is given up at once may belong to somebody else when the next start comes, if this one is cut short.
 
-use crate::ports::{Disk, File};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::files::remove_if_there;
 use super::{Doing, StoreError};
-use steadfast_core::mark::{self, Mark};
+use crate::ports::{Disk, File};
 
 const NAME: &str = "reserve";
 /// Many times what an identity takes on any file system.
@@ -43,7 +43,7 @@ pub(super) async fn spend<T>(
     loop {
         match attempt().await {
             Err(error) if error.is_no_space() && shrink(disk)? => {
-                mark::reached(Mark::ReserveSpent);
+                coverage::reached(Mark::ReserveSpent);
             }
             done => return done,
         }

@@ -9,13 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-
-use crate::durations::Durations;
-use crate::ports::{Disk, File};
 
 use super::files::{birth_of, remove_if_there};
 use super::log_end::{EndFile, Position};
@@ -33,6 +30,8 @@ use super::{
     Doing, Fsync, HardState, LogConfig, LogEntry, NodeMeta, SnapshotMeta, StoreError, reserve,
     snapshot,
 };
+use crate::durations::Durations;
+use crate::ports::{Disk, File};
 
 /// A larger buffer than this is given back after use.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
@@ -336,7 +335,7 @@ impl<D: Disk> LogStore<D> {
         let synced =
             synced.doing(|| format!("sync {}", self.disk.describe(&segment_name(segment))));
         if synced.is_err() {
-            mark::reached(Mark::SyncFailed);
+            coverage::reached(Mark::SyncFailed);
         }
         match synced {
             Err(error) if is_planted(Canary::FsyncErrorIgnored) => tracing::warn!("{error}"),
@@ -572,7 +571,7 @@ impl<D: Disk> LogStore<D> {
 
     /// It can't be read, or is not what was written.
     pub(super) fn snapshot_unreadable(&mut self, index: u64, error: &StoreError) {
-        mark::reached(Mark::SnapshotUnreadable);
+        coverage::reached(Mark::SnapshotUnreadable);
         tracing::error!(
             "the newest snapshot cannot be read: {error}. If this node has loaded its state, it writes a new snapshot"
         );

@@ -8,13 +8,12 @@
 //! ```
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
-
-use crate::ports::{Disk, File};
-use crate::roster::Roster;
+use steadfast_core::base::canary::{Canary, is_planted};
 
 use super::files::{birth_of, check_length, read_front, read_part, remove_if_there};
 use super::{Doing, Membership, Reader, SnapshotMeta, StoreError};
+use crate::ports::{Disk, File};
+use crate::roster::Roster;
 
 const MAGIC: &[u8; 8] = b"SFSNAP\0\x03";
 const MEMBERS_MAX: u32 = 1024;

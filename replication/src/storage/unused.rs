@@ -2,7 +2,7 @@
 //!
 //! A first start writes the first segment, then `meta`, then `origin`. It writes no record and talks to no peer before all three exist.
 
-use crate::ports::{Disk, File};
+use steadfast_core::base::coverage::{self, Mark};
 
 use super::files::{birth_of, check_length, read_front, remove_if_there};
 use super::log_end::LogEnd;
@@ -10,7 +10,7 @@ use super::origin::{self, Origin};
 use super::record::{HEADER_BYTES, SegmentHeader};
 use super::segment::{segment_name, segment_of};
 use super::{Doing, StoreError, belongings, meta, snapshot};
-use steadfast_core::mark::{self, Mark};
+use crate::ports::{Disk, File};
 
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -64,7 +64,7 @@ pub(super) async fn clear(disk: &impl Disk, names: &[String]) -> Result<(), Stor
         disk.sync_directory().await.doing(|| "sync the data directory".to_owned())?;
     }
     for name in data_files(names) {
-        mark::reached(Mark::FirstStartRepeated);
+        coverage::reached(Mark::FirstStartRepeated);
         remove_if_there(disk, name)?;
     }
     Ok(())

@@ -7,12 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_planted};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
-
-use crate::ports::{Disk, File};
 
 use super::arrival::{Receive, Received};
 use super::files::{gone_name, read_from, remove_if_there};
@@ -22,6 +20,7 @@ use super::snapshot::{self, CHUNK_BYTES, Head};
 use super::span::SpanReader;
 use super::syncer::{Syncer, Task};
 use super::{Doing, LogEntry, SnapshotMeta, StoreError};
+use crate::ports::{Disk, File};
 
 /// Pieces of a state that may be on their way.
 pub const PIECES_MAX: usize = 4;

@@ -9,12 +9,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
-
-use crate::ports::Disk;
 
 use super::arrival::Arrival;
 use super::needless::Needless;
@@ -24,6 +22,7 @@ use super::span::{EntryRange, SpanReader};
 use super::syncer::Task;
 use super::worker::{self, Done, Job, Piece, Reading, WorkerLink};
 use super::{Fsync, HardState, LogEntry, NodeMeta, SnapshotMeta, StoreError};
+use crate::ports::Disk;
 
 /// How long the log may lie still before a record is added that says how far it was durable: with it, damage to the last
 /// data record is told from a torn write.
@@ -278,7 +277,7 @@ pub async fn write_loop<D: Disk>(
             Ok(true) => {}
             Ok(false) => return,
             Err(error) => {
-                mark::reached(Mark::LogStopped);
+                coverage::reached(Mark::LogStopped);
                 let text = format!("the log can't go on: {error}");
                 writer.report(LogDone::Fatal(text)).await;
                 return;
@@ -391,7 +390,7 @@ impl<D: Disk> Writer<D> {
             self.entries = entries;
         } else if let Some(first) = entries.first() {
             if self.entries.last().is_some_and(|last| last.index >= first.index) {
-                mark::reached(Mark::EntriesReplaced);
+                coverage::reached(Mark::EntriesReplaced);
             }
             self.entries.retain(|waiting| waiting.index < first.index);
             self.entries.extend(entries);
@@ -414,7 +413,7 @@ impl<D: Disk> Writer<D> {
                 self.bytes = 0;
                 self.unreported.clear();
                 if self.saving.is_some() {
-                    mark::reached(Mark::SnapshotOvertaken);
+                    coverage::reached(Mark::SnapshotOvertaken);
                 }
                 self.abandon_save().await?;
                 let waiting = self.hard_state.take();
@@ -611,7 +610,7 @@ impl<D: Disk> Writer<D> {
         self.scrub_later();
         let wants_snapshot = rotten.as_ref().is_some_and(|(part, _)| *part != Part::Identity);
         if let Some((part, error)) = rotten {
-            mark::reached(Mark::RotFound);
+            coverage::reached(Mark::RotFound);
             tracing::error!(
                 "{error}. This node has in memory what it held, and writes it down anew: nothing is lost. Look at the disk"
             );
@@ -645,7 +644,7 @@ impl<D: Disk> Writer<D> {
         self.last_try = Instant::now();
         if self.no_space == there_is {
             self.no_space = !there_is;
-            mark::reached(if there_is { Mark::RoomReturned } else { Mark::DiskFilled });
+            coverage::reached(if there_is { Mark::RoomReturned } else { Mark::DiskFilled });
             let done = if there_is { LogDone::SpaceReturned } else { LogDone::NoSpace };
             self.report(done).await;
         }

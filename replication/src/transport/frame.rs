@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::coverage::{self, Mark};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -146,7 +146,7 @@ pub(super) async fn within<T>(
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
     timeout(patience, work).await.unwrap_or_else(|_| {
-        mark::reached(Mark::StreamSilent);
+        coverage::reached(Mark::StreamSilent);
         Err(io::ErrorKind::TimedOut.into())
     })
 }

@@ -12,10 +12,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadHalf};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+
+pub use admission::Admission;
+
+use transfer::{Arriving, Failing, Transfers};
 
 use super::frame::{self, FRAME_BYTES_MAX, GREETING_BYTES_MAX, Incoming, invalid, within};
 use super::handshake::{Held, Hello, Identity, Purpose, Welcome};
@@ -26,11 +32,6 @@ use crate::roster::Roster;
 use crate::secret::ClusterSecret;
 use crate::storage::{Arrival, SnapshotMeta};
 use crate::wire::{PeerFrame, RaftMessage};
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
-
-pub use admission::Admission;
-use transfer::{Arriving, Failing, Transfers};
 
 /// Written at once, if that much waits. No message of raft waits longer than such a write and one frame take.
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -308,7 +309,7 @@ async fn receive<N: Net>(shared: &Shared<N>, stream: N::Stream) -> io::Result<()
     }
     if hello.purpose == 1 {
         let received = shared.receive_snapshot(peer, stream).await;
-        return received.inspect_err(|_| mark::reached(Mark::InstallCutShort));
+        return received.inspect_err(|_| coverage::reached(Mark::InstallCutShort));
     }
     let number = shared.begin_stream(peer);
     shared.back(peer).notify_waiters();
@@ -317,14 +318,14 @@ async fn receive<N: Net>(shared: &Shared<N>, stream: N::Stream) -> io::Result<()
     loop {
         let body = incoming.step(&mut stream, FRAME_BYTES_MAX, SILENCE_MAX).await?;
         if shared.newest.borrow().get(&peer) != Some(&number) {
-            mark::reached(Mark::StreamReplaced);
+            coverage::reached(Mark::StreamReplaced);
             return Err(invalid("a newer stream of the same peer took its place"));
         }
         if !shared.is_member(&hello) {
             return Err(invalid("the peer is no member any more"));
         }
         if shared.highest(peer, &hello) > hello.incarnation {
-            mark::reached(Mark::LaterStartKnown);
+            coverage::reached(Mark::LaterStartKnown);
             return Err(invalid("the log knows a later start of this peer"));
         }
         // Signs of life go back while messages come, too, also in the middle of a large one: a ping may stand in line behind
@@ -514,7 +515,7 @@ impl<N: Net> Shared<N> {
         let heard = self.check(hello);
         match &heard {
             Err(text) => {
-                mark::reached(Mark::LinkRefused);
+                coverage::reached(Mark::LinkRefused);
                 self.log_refusal(hello.from, text);
             }
             // It is heard out all the same: the answer tells it what is wrong.
@@ -546,7 +547,7 @@ impl<N: Net> Shared<N> {
             && is_formed
             && identity.is_news(roster)
         {
-            mark::reached(Mark::RosterHeard);
+            coverage::reached(Mark::RosterHeard);
             identity.heard = roster.clone();
         }
         let is_known = is_formed && identity.storage_of(peer) == Some(storage);

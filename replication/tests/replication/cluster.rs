@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use disk::Disk;
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
-use steadfast_core::stamp::Stamp;
-use steadfast_core::stamp::UnixMillis;
 use steadfast_replication::event::{Input, Output};
 use steadfast_replication::gateway::{Committed, Role};
 use steadfast_replication::node::{Node, NodeConfig, NodeStart};

@@ -14,10 +14,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Op, Part};
-use steadfast_core::settings::Settings;
-use steadfast_core::stamp::Stamp;
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::settings::Settings;
 use steadfast_replication::driver::{self, OpenError, ReplicationConfig};
 use steadfast_replication::event::{Input, Output};
 use steadfast_replication::formation::Member;

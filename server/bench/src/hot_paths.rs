@@ -5,12 +5,12 @@
 use std::error::Error;
 use std::hint::black_box;
 
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{
     Part, encode_bootstrap, encode_entry, encode_parcel, encode_register, push_command,
 };
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
-use steadfast_core::settings::Settings;
-use steadfast_core::stamp::{Stamp, UnixMillis};
+use steadfast_core::state::settings::Settings;
 use steadfast_replication::storage::{LogConfig, LogEntry, NodeMeta, example};
 use steadfast_server::adapters::SpillingAllocator;
 use steadfast_server::resp::{Decoded, Decoder, Limits, Protocol, encode, encode_command};

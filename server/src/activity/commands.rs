@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
-use steadfast_core::error::ReplyError;
-use steadfast_core::script_report::CallCount;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::script::report::CallCount;
 
 /// Bounds of what is told apart, in nanoseconds, and in how many digits: as Redis has them, so that percentiles are the same.
 const NANOS_MAX: u64 = 1_000_000_000;

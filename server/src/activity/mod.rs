@@ -16,20 +16,21 @@ mod words;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::commands::Flags;
-use steadfast_core::error::ReplyError;
-use steadfast_core::script_report::ScriptReport;
-
-use crate::client::Client;
-use crate::config::Watching;
-use crate::output_limit::OutputLimits;
+use steadfast_core::script::report::ScriptReport;
 
 pub(crate) use commands::{CommandFigures, Commands};
 pub(crate) use latency::{Latency, Sample};
 pub(crate) use rates::{Rate, Traffic};
 pub(crate) use saves::Saves;
-use script_log::ScriptLog;
 pub(crate) use slowlog::Slowlog;
+
+use script_log::ScriptLog;
+
+use crate::client::Client;
+use crate::config::Watching;
+use crate::output_limit::OutputLimits;
 
 /// See the file's head.
 #[derive(Debug)]

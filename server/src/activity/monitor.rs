@@ -6,9 +6,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::Flags;
-use steadfast_core::reply::Reply;
-use steadfast_core::script_report::ScriptCall;
+use steadfast_core::script::report::ScriptCall;
 
 use super::{Activity, Finished, words};
 use crate::client::Client;

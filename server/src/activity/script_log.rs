@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use steadfast_core::script_report::ScriptReport;
+use steadfast_core::script::report::ScriptReport;
 use tracing::Level;
 
 /// Lines that all scripts together may write per [`WINDOW`].

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use super::*;
 use crate::client::Place;

@@ -10,11 +10,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::script::monitor::{RunningScript, ScriptMonitor};
 use steadfast_core::script::{ScriptEngine, Surroundings};
-use steadfast_core::script_monitor::{RunningScript, ScriptMonitor};
 use steadfast_replication::gateway::Status;
 use steadfast_replication::ports::Clock;
+
+pub(crate) use responder::Responder;
 
 use crate::acl_log::AclLog;
 use crate::budget::Budget;
@@ -24,7 +26,6 @@ use crate::process::Process;
 use crate::refusal;
 use crate::shell::Shell;
 use crate::surroundings::LuaSurroundings;
-pub(crate) use responder::Responder;
 
 /// After serving the sockets, the script runs for at least this long, and for this many times as long as serving them took.
 const SCRIPT_SLICE_MIN: Duration = Duration::from_millis(1);

@@ -3,13 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::acl::{Context, DEFAULT, Denied, Users};
+use steadfast_core::acl::{DEFAULT, Denied, Users};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::Flags;
-use steadfast_core::error::ReplyError;
-use steadfast_core::pubsub::{Counts as Subscriptions, Subscriber};
-use steadfast_core::reply::Reply;
-use steadfast_core::script_monitor::RunningScript;
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::script::monitor::RunningScript;
+use steadfast_core::state::permissions::Context;
+use steadfast_core::state::pubsub::{Counts as Subscriptions, Subscriber};
 use steadfast_replication::ports::Clock;
 
 use super::{Counts, NodeParts};

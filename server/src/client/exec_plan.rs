@@ -1,7 +1,7 @@
 //! The node-local commands of a transaction, which run after the state machine has applied the rest.
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 
 use super::{Line, Place};
 use crate::refusal;

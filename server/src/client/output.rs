@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use super::Line;
 use crate::budget::{Need, Verdict};

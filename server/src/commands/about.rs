@@ -2,14 +2,13 @@
 
 use std::borrow::Cow;
 
-use steadfast_core::commands;
-use steadfast_core::commands::{
-    Arity, Categories, CommandSpec, Docs, Family, Flags, Group, KeyFlags, Keys, Renamed,
-    use_of_data,
-};
-use steadfast_core::error::ReplyError;
-use steadfast_core::glob;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::glob;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::commands::{self, Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::entry::aliases::Renamed;
+use steadfast_core::spec::categories::{Categories, use_of_data};
+use steadfast_core::spec::key_flags::KeyFlags;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;

@@ -1,14 +1,13 @@
 //! ACL. Users are part of the replicated state: what changes them goes into the log, in words that the core takes from gateways alone
-//! (`core/src/commands/acl.rs`); all else is answered here. Table first; handlers below in the same order.
+//! (`core/src/commands/server/acl.rs`); all else is answered here. Table first; handlers below in the same order.
 
 use steadfast_core::acl::{BYTES_MAX, DEFAULT, User, Users, hash_of_password, hex};
-use steadfast_core::commands::{
-    Arity, Categories, CommandSpec, Docs, Family, Flags, Group, Keys, wrong_arity,
-};
-use steadfast_core::error::ReplyError;
-use steadfast_core::number::parse_int;
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::Now;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::Now;
+use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys, wrong_arity};
+use steadfast_core::spec::categories::Categories;
 
 use super::LocalHandler::{self, Logged, Plain};
 use super::help::help;

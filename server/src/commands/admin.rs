@@ -1,10 +1,10 @@
 //! Commands about this node. Table first; handlers below in the same order.
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::glob;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
-use steadfast_core::glob;
-use steadfast_core::number::parse_int;
-use steadfast_core::reply::Reply;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;

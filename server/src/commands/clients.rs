@@ -1,11 +1,11 @@
 //! CLIENT subcommands about other connections of this node, and about whether it answers. Table first; handlers below in the same order.
 
 use steadfast_core::acl::{DEFAULT, Users};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
-use steadfast_core::number::parse_int;
-use steadfast_core::pubsub::Counts;
-use steadfast_core::reply::Reply;
+use steadfast_core::state::pubsub::Counts;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;

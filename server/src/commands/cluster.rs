@@ -3,11 +3,11 @@
 
 use std::fmt::Write as _;
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::key_hash::{SLOTS, slot_of};
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
-use steadfast_core::hash::{SLOTS, slot_of};
-use steadfast_core::number::parse_int;
-use steadfast_core::reply::Reply;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;

@@ -3,12 +3,12 @@
 use std::rc::Rc;
 
 use steadfast_core::acl::{DEFAULT, Users, hash_of_password};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
-use steadfast_core::number::parse_int;
-use steadfast_core::reply::Reply;
-use steadfast_core::settings::DATABASES_MAX;
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::state::settings::DATABASES_MAX;
 
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, client_type};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::reply::Reply;
 
 use super::{LocalOutcome, NodeFacts};
 use crate::session::Session;

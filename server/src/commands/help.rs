@@ -1,7 +1,7 @@
 //! HELP of the containers that this node's table has: it is made from both tables.
 
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{self, Arity, CommandSpec, Docs, Flags, Keys, is_container_of};
-use steadfast_core::reply::Reply;
 
 use super::LocalHandler::{self, Plain};
 use super::{LocalOutcome, NodeFacts};

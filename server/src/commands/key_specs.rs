@@ -1,7 +1,8 @@
 //! Where a command's keys stand, in the form of Redis 7's key specifications: clients of a cluster find them by it.
 
-use steadfast_core::commands::{KeyFlags, Keys};
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::commands::Keys;
+use steadfast_core::spec::key_flags::KeyFlags;
 
 /// A map whose names are fixed.
 fn map<const N: usize>(fields: [(&'static str, Reply<'static>); N]) -> Reply<'static> {

@@ -1,10 +1,10 @@
 //! Commands that change who is a member; asked of the leader. They answer OK if it is so already, or else a ticket: how it goes, `INFO
 //! raft` tells, which lists the members, and by its ticket why a change was not made. Table first; handlers below in the same order.
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
-use steadfast_core::number::parse_int;
-use steadfast_core::reply::Reply;
 use steadfast_replication::formation::Member;
 use steadfast_replication::gateway::{Goal, HOST_BYTES_MAX, KnownMember, MembershipChange};
 

@@ -1,8 +1,8 @@
-//! MEMORY, but for what it says of a key (`core/src/commands/memory.rs`); LOLWUT; DEBUG (`debug.rs`); and MODULE, of which there are
+//! MEMORY, but for what it says of a key (`core/src/commands/server/memory.rs`); LOLWUT; DEBUG (`debug.rs`); and MODULE, of which there are
 //! none. Table first; handlers below in the same order.
 
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::reply::Reply;
 
 use super::LocalHandler::{self, Plain};
 use super::debug::debug;

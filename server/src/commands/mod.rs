@@ -18,26 +18,27 @@ mod tracking;
 mod waiting;
 mod watching;
 
+use std::time::Duration;
+
+use steadfast_core::acl::Asked;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::commands::{
+    self, Arity, CommandSpec, Docs, Family, Flags, Group, Keys, check_arity, is_container_of,
+    unknown_subcommand, wrong_arity,
+};
+use steadfast_core::machine::StateMachine;
+use steadfast_core::spec::key_flags::{KeyFlags, keys_with_flags};
+use steadfast_core::state::pubsub::Counts;
+use steadfast_replication::gateway::{MembershipChange, Status};
+
 pub(crate) use about::docs as command_docs;
 pub(crate) use clients::killed_user;
 pub(crate) use cluster::check_enabled;
 pub(crate) use connection::{
     Login, authenticate, is_open, planned_select, say_hello, selected_database,
 };
-
-use std::time::Duration;
-
-use steadfast_core::acl::Asked;
-use steadfast_core::commands::{
-    self, Arity, CommandSpec, Docs, Family, Flags, Group, KeyFlags, Keys, check_arity,
-    is_container_of, keys_with_flags, unknown_subcommand, wrong_arity,
-};
-use steadfast_core::error::ReplyError;
-use steadfast_core::machine::StateMachine;
-use steadfast_core::pubsub::Counts;
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
-use steadfast_replication::gateway::{MembershipChange, Status};
 
 use crate::acl_log::{AclLog, Refusals};
 use crate::activity::Activity;

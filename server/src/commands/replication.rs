@@ -1,9 +1,9 @@
 //! Commands about who leads and who follows. Table first; handlers below in the same order.
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
-use steadfast_core::number::parse_int;
-use steadfast_core::reply::Reply;
 use steadfast_replication::gateway::{KnownMember, Role};
 
 use super::LocalHandler::{self, Plain};

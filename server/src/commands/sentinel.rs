@@ -1,9 +1,9 @@
 //! Sentinel's questions, which every node answers at its client port: who is the master, who are the others.
 //! Table first; handlers below in the same order.
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;

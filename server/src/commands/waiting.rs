@@ -1,8 +1,8 @@
 //! WAIT and WAITAOF: on how many disks what the connection wrote is. Table first; handlers below in the same order. `awaiting` waits.
 
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_core::error::ReplyError;
-use steadfast_core::number::parse_int;
 
 use super::LocalHandler::{self, Await};
 use crate::awaiting::{Awaited, Disks, timeout};

@@ -1,8 +1,8 @@
 //! What there is to be set: one row each. redis.conf, the command line with its help, CONFIG GET and SET and docs/configuration.md go by
 //! them.
 
-use steadfast_core::glob;
-use steadfast_core::settings::Settings;
+use steadfast_core::base::glob;
+use steadfast_core::state::settings::Settings;
 
 use super::form::Form;
 use super::{Config, listeners, own, persistence, process, redis, server_mode};
@@ -32,7 +32,7 @@ pub enum Effect {
     Live(Own),
     /// This node, for as long as it runs, line by line: there may be several, and CONFIG tells none of them.
     Lines(fn(&mut Config, &[String]) -> Result<(), String>),
-    /// All nodes: it is a part of the state (`core/src/settings.rs`).
+    /// All nodes: it is a part of the state (`core/src/state/settings.rs`).
     Shared,
     /// Nobody; it is this until another value is set, which is kept for whoever asks.
     Idle(&'static str),

@@ -26,20 +26,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use steadfast_core::acl::Users;
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::machine::SEMANTICS_LEVEL;
-use steadfast_core::settings::{self, Settings};
+use steadfast_core::state::settings::{self, Settings};
 use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::formation::Member;
 use steadfast_replication::gateway::{CHANNEL_MESSAGES_MAX, PARCEL_BYTES_MAX};
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::{Fsync, LogConfig};
-
-use crate::client_memory::ClientsLimit;
-use crate::migration::Import;
-use crate::output_limit::OutputLimits;
-use crate::resp::Limits;
-use crate::secret::Secret;
 
 pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, all as directives};
@@ -50,9 +44,16 @@ pub use server_mode::{Allowed, ServerMode};
 pub use start::Started;
 pub use stated::Sources;
 pub use users::UserLine;
-use value::may_be_host;
 pub use value::{Announced, address, parse_address, parse_cluster, parse_duration, parse_memory};
 pub use watching::Watching;
+
+use value::may_be_host;
+
+use crate::client_memory::ClientsLimit;
+use crate::migration::Import;
+use crate::output_limit::OutputLimits;
+use crate::resp::Limits;
+use crate::secret::Secret;
 
 /// Bytes of one request, whatever the flags say: its parts must fit into the way to replication, which is never waited for.
 const MAX_REQUEST_MAX: usize = CHANNEL_MESSAGES_MAX / 2 * PARCEL_BYTES_MAX;
@@ -147,7 +148,7 @@ pub struct Config {
     pub hears_all_by_default: bool,
     /// Entries of the ACL log.
     pub acllog_max_len: usize,
-    /// Commands that have other names here, as `steadfast_core::commands::Renamed` has them.
+    /// Commands that have other names here, as `steadfast_core::entry::aliases::Renamed` has them.
     pub renamed: Vec<u8>,
     /// Bytes of memory that this process may take; 0 if nobody has bounded it.
     pub memory_limit: u64,

@@ -1,7 +1,7 @@
 //! `rename-command`: other names for commands, or none. It holds from this node's start to its end.
 
-use steadfast_core::acl;
-use steadfast_core::commands::Renamed;
+use steadfast_core::entry::aliases::Renamed;
+use steadfast_core::spec::local_commands;
 
 use super::Config;
 
@@ -17,7 +17,7 @@ pub(super) fn rename(config: &mut Config, words: &[String]) -> Result<(), String
     let is_there = |name: &str| {
         let real = Renamed(&config.renamed).real(name.as_bytes());
         let real = real.and_then(|real| std::str::from_utf8(real).ok());
-        real.is_some_and(|real| !real.contains('|') && acl::is_known(real))
+        real.is_some_and(|real| !real.contains('|') && local_commands::is_known(real))
     };
     if !is_there(name) {
         return Err("No such command in rename-command".to_owned());

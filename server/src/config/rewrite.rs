@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use steadfast_core::acl::{DEFAULT, Users};
-use steadfast_core::settings::Settings;
+use steadfast_core::state::settings::Settings;
 
 use super::Config;
 use super::directive::{Directive, Effect, all, named};

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::settings;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::state::settings;
 
 use super::Config;
 use super::directive::{Directive, Effect};

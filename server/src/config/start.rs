@@ -172,7 +172,8 @@ mod tests {
     fn what_is_said_for_redis_is_taken() {
         let line = "--appendonly yes --maxmemory 256mb --maxmemory-policy allkeys-lru --save 900 1 --save 300 10";
         let Started { config, notes, .. } = start(line).expect("it starts");
-        let save = config.matching(&steadfast_core::settings::Settings::default(), &[b"save"]);
+        let save =
+            config.matching(&steadfast_core::state::settings::Settings::default(), &[b"save"]);
         assert_eq!(save, [("save", "900 1 300 10".to_owned())]);
         assert!(notes.is_empty() && !config.persistence.is_off(), "{notes:?}");
     }

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::acl::{Part, Users, hash_of_password, hex};
-use steadfast_core::number::parse_int;
-use steadfast_core::settings::Settings;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::state::settings::Settings;
 
 use super::Config;
 use crate::secret::Secret;

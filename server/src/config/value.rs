@@ -8,7 +8,7 @@ use steadfast_replication::gateway::HOST_BYTES_MAX;
 
 /// An amount of memory as Redis writes it: `256mb`.
 pub fn parse_memory(text: &str) -> Option<u64> {
-    steadfast_core::number::parse_memory(text.as_bytes())
+    steadfast_core::base::number::parse_memory(text.as_bytes())
 }
 
 /// `1500ms`, `10s`, `2m`, or a plain number of milliseconds.

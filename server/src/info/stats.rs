@@ -1,6 +1,6 @@
 //! The sections on what was done since the node began, or CONFIG RESETSTAT, and on the databases.
 
-use steadfast_core::pubsub::Kind;
+use steadfast_core::state::pubsub::Kind;
 
 use super::eviction::Eviction;
 use super::{Asked, Fields, Value};

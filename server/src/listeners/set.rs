@@ -7,8 +7,8 @@ use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::{fmt, io};
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::settings::refusal;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::state::settings::refusal;
 use steadfast_replication::ports::Clock;
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
 

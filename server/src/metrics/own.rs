@@ -1,7 +1,7 @@
 //! Metrics that no Redis has: how this node stands in its cluster, and what becomes of requests. Most are read from what replication
 //! publishes, also while the event loop is busy.
 
-use steadfast_core::stamp::UnixMillis;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_replication::gateway::{Role, StateHealth, Status};
 use steadfast_replication::ports::Clock;
 

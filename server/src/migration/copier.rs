@@ -3,9 +3,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use steadfast_core::number::parse_int;
-use steadfast_core::reply::Reply;
-use steadfast_core::settings::DATABASES_MAX;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::state::settings::DATABASES_MAX;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 

@@ -2,8 +2,8 @@
 //! here it would end by the clock, which is ahead: `SET hits 1 PXAT …` and `INCR hits` would leave a counter that never ends. So all
 //! deadlines stand far in the future until the last command has come, and are put back then.
 
+use steadfast_core::base::number::parse_int;
 use steadfast_core::commands::FIELD_DEADLINE_MAX;
-use steadfast_core::number::parse_int;
 use steadfast_core::rdb;
 
 /// Milliseconds by which they are put off: some two thousand years. Whole seconds, for commands that count in those.

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 
 use super::tally::Tally;

@@ -8,12 +8,16 @@ mod file;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::StateMachine;
-use steadfast_core::reply::Reply;
 use steadfast_replication::gateway::Intake;
 use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::LogConfig;
+
+pub use file::RdbDirectory;
+
+use file::{SaveError, SaveRequest};
 
 use crate::commands::NodeFacts;
 use crate::config::SaveRule;
@@ -22,9 +26,6 @@ use crate::redis_files::Reads;
 use crate::refusal;
 use crate::session::Consistency;
 use crate::shell::Shell;
-
-pub use file::RdbDirectory;
-use file::{SaveError, SaveRequest};
 
 /// After a failed save, the `save` rules wait this long, as in Redis.
 const RETRY_DELAY: Duration = Duration::from_secs(5);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use steadfast_core::stamp::Stamp;
+use steadfast_core::base::stamp::Stamp;
 use steadfast_replication::storage::Salvage;
 
 use crate::adapters::FileDisk;

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use steadfast_core::number::parse_int;
+use steadfast_core::base::number::parse_int;
 
 use super::input::{Input, ReadError};
 

@@ -3,9 +3,9 @@
 
 use std::io::{self, Write};
 
+use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::rdb::{FOOTER_BYTES, crc64};
-use steadfast_core::reply::Reply;
 use steadfast_core::snapshot::{Dumped, DumpedPart};
 
 use super::rdb::{FENCING_TOKEN, SAVE_MARKER, opcode};

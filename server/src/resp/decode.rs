@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::number::parse_int;
-use steadfast_core::words;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::quoting;
 
 /// Longest inline command and longest line of a multibulk head.
 const LINE_BYTES_MAX: usize = 64 * 1024;
@@ -228,7 +228,7 @@ impl Decoder {
         };
         let line = head.get(..end).unwrap_or_default();
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        if words::split(line, &mut self.unquoted, &mut self.words).is_none() {
+        if quoting::split(line, &mut self.unquoted, &mut self.words).is_none() {
             return error("ERR Protocol error: unbalanced quotes in request");
         }
         Decoded::Command { consumed: end + 1 }

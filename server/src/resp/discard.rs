@@ -1,6 +1,6 @@
 //! Skips one request without keeping it in memory, so that the connection can continue with the next one.
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
 
 use super::decode::number_line;
 

@@ -1,7 +1,7 @@
 //! Replies as bytes; and commands, for where this program is the client.
 
-use steadfast_core::number::{print_double, printed_as_int, push_int};
-use steadfast_core::reply::Reply;
+use steadfast_core::base::number::{print_double, printed_as_int, push_int};
+use steadfast_core::base::reply::Reply;
 
 use super::Protocol;
 

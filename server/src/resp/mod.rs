@@ -5,13 +5,14 @@ mod discard;
 mod encode;
 mod reply;
 
+pub(crate) use steadfast_core::base::quoting::{quoted, words};
+
 pub use decode::{Decoded, Decoder, Limits};
 pub(crate) use decode::{TOO_LARGE, likely_keys, take_name_and_key};
 pub(crate) use discard::{Discard, command_name};
 pub(crate) use encode::encoded_bytes_max;
 pub use encode::{encode, encode_command};
 pub use reply::{ReplyDecodeError, read_reply};
-pub(crate) use steadfast_core::words::{quoted, words};
 
 /// The protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -1,8 +1,8 @@
 //! Replies read back: for `steadfast cli`, the tests and the simulator's clients.
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::number::parse_int;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::base::reply::Reply;
 
 /// Nesting that is followed.
 const DEPTH_MAX: usize = 32;

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::touched::Touched;
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::state::local::tracking::Touched;
 use steadfast_replication::ports::Clock;
 
 use super::{Mail, keys_read};

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use steadfast_core::commands::{keys_of, resolve};
-use steadfast_core::touched::Touched;
+use steadfast_core::state::local::tracking::Touched;
 
 pub(crate) use mode::{Asked, Choice, Mode};
 pub(crate) use prefixes::Prefixes;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
 
 /// Prefixes of one client, which are compared with each other, and their bytes.
 const PREFIXES_MAX: usize = 1000;

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::StateMachine;
-use steadfast_core::pubsub::Subscriber;
-use steadfast_core::reply::Reply;
+use steadfast_core::state::pubsub::Subscriber;
 
 use crate::client::Client;
 use crate::output_limit::OutputLimit;

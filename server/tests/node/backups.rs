@@ -1,13 +1,12 @@
 //! The data directory packed by `tar` while writes go on, and unpacked over an empty directory and over a used one, as people do it with
 //! the volume of a container.
 
-use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread;
+use std::{fs, thread};
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Client, Node, TempDir, said, steadfast, wait_for};
 

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Client, Node, TempDir, heard, said, wait_for};
 

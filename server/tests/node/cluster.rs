@@ -1,11 +1,10 @@
 //! Three nodes as processes: the leader dies and clients of the others see a pause, nothing else; a minority says
 //! honestly what it did not do; a cluster forms once.
 
-use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread;
+use std::{fs, thread};
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Client, Node, wait_for};
 use crate::three_nodes::{Cluster, count};

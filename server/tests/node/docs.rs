@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use steadfast_core::commands::{self, Arity, CommandSpec, Docs, Group};
-use steadfast_core::settings::Settings;
+use steadfast_core::state::settings::Settings;
 use steadfast_server::commands::{self as local, LocalHandler};
 use steadfast_server::config::{Config, Effect, directives};
 

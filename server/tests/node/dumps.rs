@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Client, Node, TempDir, refusal, said, steadfast, wait_for};
 use crate::three_nodes::Cluster;

@@ -1,10 +1,9 @@
 //! One node: what was acknowledged is there after `kill -9`, and start-up needs no help.
 
-use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
+use std::{fs, thread};
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Node, TempDir, said, steadfast, wait_for};
 

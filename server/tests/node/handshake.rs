@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 use steadfast_server::commands::FAMILIES;
 
 use crate::harness::{Client, Node, TempDir};

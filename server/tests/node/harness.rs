@@ -1,16 +1,15 @@
 //! Starts nodes and talks to them. Waiting here is always for a condition, never for a time.
 
-use std::fs;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 use steadfast_server::resp::read_reply;
 use tokio::net::TcpSocket;
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Client, Node, TempDir, free_port, refusal, wait_for};
 
@@ -27,7 +27,7 @@ fn protocol_errors_end_the_connection_and_nothing_else() {
         let mut client = Client::connect(node.port).expect("it serves");
         client.send_raw(bytes).expect("it reads");
         let reply = client.receive().expect("it answers before it closes");
-        assert_eq!(reply, Reply::Error(steadfast_core::error::ReplyError::made(expected)));
+        assert_eq!(reply, Reply::Error(steadfast_core::base::error::ReplyError::made(expected)));
         assert!(client.receive().is_err(), "the connection is closed");
     }
     assert_eq!(witness.call(&["SET", "k", "v"]).expect("it serves"), Reply::Ok);
@@ -68,7 +68,7 @@ fn strangers_have_little_room() {
     assert_eq!(client.receive().expect("it answers"), Reply::status("RESET"));
     let refused = |client: &mut Client, text: &str| {
         let reply = client.receive().expect("it answers before it closes");
-        assert_eq!(reply, Reply::Error(steadfast_core::error::ReplyError::made(text)));
+        assert_eq!(reply, Reply::Error(steadfast_core::base::error::ReplyError::made(text)));
         assert!(client.receive().is_err(), "the connection is closed");
     };
     refused(&mut client, "ERR Protocol error: unauthenticated bulk length");

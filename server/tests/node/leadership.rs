@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Node, TempDir, steadfast, wait_for};
 use crate::three_nodes::{Cluster, count};

@@ -1,6 +1,6 @@
 //! Logs in to nodes that may still be starting. A login is empty, `password` or `user password`.
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Client, Node, wait_for, words};
 

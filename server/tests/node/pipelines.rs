@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Client, Node, TempDir, free_port, said, wait_for};
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Client, Node, TempDir, heard, said, steadfast, wait_for};
 use crate::migration::rdb;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
-use steadfast_core::settings::Settings;
-use steadfast_core::stamp::{Stamp, UnixMillis};
+use steadfast_core::state::settings::Settings;
 use steadfast_replication::formation::Record;
 use steadfast_replication::storage::{LogConfig, LogEntry, NodeMeta, example};
 

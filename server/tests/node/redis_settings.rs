@@ -5,8 +5,8 @@ use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::Path;
 use std::process::Stdio;
 
-use steadfast_core::reply::Reply;
-use steadfast_core::settings::Settings;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::state::settings::Settings;
 use steadfast_server::config::Config;
 
 use crate::harness::{Client, Node, TempDir, free_port, refusal, said, steadfast, wait_for, words};

@@ -1,6 +1,6 @@
 //! BGSAVE and LASTSAVE: a snapshot on demand, while commands go on.
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Client, Node, TempDir, wait_for};
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 use steadfast_replication::ports::Net as _;
 use steadfast_server::adapters::{Credentials, PeerNet};
 use steadfast_server::config::TlsSettings;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::sync::Arc;
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 use steadfast_server::resp::read_reply;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::crypto::ring;

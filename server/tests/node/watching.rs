@@ -1,6 +1,6 @@
 //! MONITOR, SLOWLOG, LATENCY, MEMORY and CLIENT LIST. The expected replies are those of Redis 7.4.
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::handshake::{hold, show};
 use crate::harness::{Client, Node, TempDir, said, wait_for, words};

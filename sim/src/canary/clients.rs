@@ -1,6 +1,6 @@
 //! Planted bugs of clients, locks and limiters that are used in a wrong way, and of what clients are told.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{Entry, Planted};
 

@@ -1,6 +1,6 @@
 //! Injected bugs of wall time.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{Entry, Planted};
 

@@ -1,6 +1,6 @@
 //! Planted bugs of the disk: what a node writes down, and what it makes of it when it starts.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{Entry, Planted};
 

@@ -1,6 +1,6 @@
 //! Planted bugs of hashes whose fields end.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{Entry, Planted};
 

@@ -1,7 +1,7 @@
 //! All planted bugs: what is wrong, the checks of which one must find it, and where. Those of the swarm are found by plain seeds; the
 //! others need the scenario that is named beside them.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{
     COVERAGE, Entry, Planted, TWINS, clients, clocks, copies, disk, fields, memory, messages,

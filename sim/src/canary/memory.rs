@@ -1,6 +1,6 @@
 //! Planted bugs of what is evicted, and of fencing tokens.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{Entry, Planted};
 

@@ -1,6 +1,6 @@
 //! Planted bugs of publish and subscribe.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{Entry, Planted};
 

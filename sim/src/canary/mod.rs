@@ -1,7 +1,7 @@
 //! The planted bugs, each with the checks that must find it and the seeds they may take. `canary run` switches one on after the
 //! other; one that is not found fails the run: then a check has lost its teeth.
 
-use steadfast_core::canary::{self, Canary};
+use steadfast_core::base::canary::{self, Canary};
 
 mod begin;
 mod clients;

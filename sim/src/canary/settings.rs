@@ -1,6 +1,6 @@
 //! Injected bugs of start values and of databases above 15.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{Entry, Planted};
 

@@ -1,6 +1,6 @@
 //! Planted bugs of snapshots: what is in them, and how they travel.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{Entry, Planted};
 

@@ -1,6 +1,6 @@
 //! Planted bugs of streams: of groups of workers, and of those who wait.
 
-use steadfast_core::canary::Canary;
+use steadfast_core::base::canary::Canary;
 
 use super::{Entry, Planted};
 

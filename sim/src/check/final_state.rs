@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::UnixMillis;
 
 use crate::check::Violation;
 use crate::evidence::LogRecord;

@@ -202,8 +202,9 @@ fn judge(
 
 #[cfg(test)]
 mod tests {
+    use steadfast_core::base::stamp::{Stamp, UnixMillis};
+
     use super::*;
-    use steadfast_core::stamp::{Stamp, UnixMillis};
 
     /// Each entry: its stamp, when its request was sent, when it was applied; all in milliseconds after the start.
     fn found(entries: &[(i64, u64, u64)], bounded_clocks: bool) -> bool {

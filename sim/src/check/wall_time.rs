@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use steadfast_core::base::stamp::Stamp;
 use steadfast_core::entry;
-use steadfast_core::stamp::Stamp;
 
 use crate::check::Violation;
 use crate::check::log_time::{Clocks, real_ms};
@@ -96,8 +96,9 @@ impl ClockHistory {
 
 #[cfg(test)]
 mod tests {
+    use steadfast_core::base::stamp::{UnixMillis, WallOffset};
+
     use super::*;
-    use steadfast_core::stamp::{UnixMillis, WallOffset};
 
     const HOUR: i64 = 3_600_000;
 

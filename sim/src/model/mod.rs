@@ -5,14 +5,14 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::{self, Body, Op, Part};
-use steadfast_core::hash::slot_of;
+
+use reference::Reference;
 
 use crate::check::witness::Window;
 use crate::history::ConnectionId;
 use crate::value::{Argv, Value, range, readable_argv};
-
-use reference::Reference;
 
 mod channels;
 mod command;

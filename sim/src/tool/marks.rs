@@ -1,19 +1,18 @@
-//! How far runs get into the product: for each mark (`steadfast_core::mark`) how many seeds reached it, and which had seeds enough for
-//! their rarity and were never reached. From seeds that are run now, or from outcomes that `run --json` wrote.
+//! How far runs get into the product: for each mark (`steadfast_core::base::coverage`) how many seeds reached it, and which had seeds
+//! enough for their rarity and were never reached. From seeds that are run now, or from outcomes that `run --json` wrote.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
 
-use steadfast_core::mark::{Mark, Rarity};
+use steadfast_core::base::coverage::{Mark, Rarity};
 
 use super::outcome::Outcome;
 use super::progress::Progress;
 use super::runs::Runs;
 use super::sweep::{Setting, sweep};
 use super::{Exit, replay_command};
-use crate::outputln;
-use crate::scenario;
+use crate::{outputln, scenario};
 
 /// Where outcomes come from.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use steadfast_core::mark;
+use steadfast_core::base::coverage;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use turmoil::Sim;
 
@@ -142,7 +142,7 @@ pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
         planted.plant();
     }
     panics::watch();
-    mark::reset();
+    coverage::reset();
     heap::reset();
     let trace = SharedTrace::default();
     let evidence = Rc::new(RefCell::new(Evidence::default()));
@@ -215,7 +215,7 @@ pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
 
 /// How often the product reached each mark, by name, for the marks that it reached.
 fn reached_marks() -> BTreeMap<String, u64> {
-    let reached = mark::counts().filter(|(_, times)| *times > 0);
+    let reached = coverage::counts().filter(|(_, times)| *times > 0);
     reached.map(|(mark, times)| (mark.name().to_owned(), times.into())).collect()
 }
 

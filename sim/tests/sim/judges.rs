@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
 use steadfast_core::machine::{Outcome as Applied, Sink, StateMachine};
-use steadfast_core::reply::Reply;
-use steadfast_core::stamp::{Stamp, UnixMillis};
 use steadfast_server::surroundings::LuaSurroundings;
 use steadfast_sim::check::log_time::Clocks;
 use steadfast_sim::check::{Opinions, final_state, witness};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use steadfast_core::mark::Mark;
+use steadfast_core::base::coverage::Mark;
 use steadfast_sim::{scenario, world};
 
 fn sources(folder: &Path, found: &mut String) {
@@ -11,7 +11,8 @@ fn sources(folder: &Path, found: &mut String) {
         let path = entry.expect("it is readable").path();
         if path.is_dir() {
             sources(&path, found);
-        } else if path.extension().is_some_and(|e| e == "rs") && !path.ends_with("core/src/mark.rs")
+        } else if path.extension().is_some_and(|e| e == "rs")
+            && !path.ends_with("core/src/base/coverage.rs")
         {
             found.push_str(&fs::read_to_string(&path).expect("it is text"));
         }

@@ -1,8 +1,8 @@
 //! Checks the simulator's model against a real Redis: both must give the same replies to random requests of the workloads.
 //! `judges.rs` compares the model with Steadfast.
 
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
-use steadfast_core::stamp::{Stamp, UnixMillis};
 use steadfast_sim::draw::Draws;
 use steadfast_sim::history::Request;
 use steadfast_sim::model::{Model, scripts};

@@ -1,8 +1,8 @@
 //! `redis.register_function`. See <https://redis.io/docs/latest/develop/programmability/functions-intro/>.
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::functions::{Function, WRONG_NAME};
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::ScriptFlags;
+use steadfast_core::script::functions::{Function, WRONG_NAME};
 
 use super::redis::{self, reply_error};
 use crate::arguments::{Result, nothing};

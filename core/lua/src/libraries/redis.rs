@@ -1,11 +1,11 @@
 //! The library `redis`. See <https://redis.io/docs/latest/develop/programmability/lua-api/>.
 
 use smallvec::SmallVec;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{
     FAMILIES, GATEWAY_COMMANDS, REDIS_VERSION, is_container_of, lookup,
 };
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
 use steadfast_core::script::sha1_hex;
 
 use crate::arguments::{Result, nothing, one};

@@ -4,7 +4,7 @@ use std::ffi::{c_int, c_uint, c_void};
 use std::ptr::{copy_nonoverlapping, null_mut};
 use std::slice::from_raw_parts;
 
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
 use twox_hash::XxHash3_64;
 
 use super::ffi::{self, RawState, RawValue};

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::ptr::null_mut;
 
 use smallvec::SmallVec;
-use steadfast_core::error::ReplyError;
+use steadfast_core::base::error::ReplyError;
 
 use super::ffi::{self, Object, Payload, RawState, RawValue, StringHeader};
 use crate::context::Context;

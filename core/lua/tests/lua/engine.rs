@@ -1,7 +1,7 @@
 //! The script engine against a small host: conversions, sandbox, budgets, and that nothing shows but the script.
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::script::{ScriptEngine, ScriptFailure, sha1_hex};
 use steadfast_lua::Engine;
 

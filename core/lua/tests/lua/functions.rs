@@ -1,7 +1,7 @@
 //! Libraries of functions in the engine: what they register, and that nothing shows of what ran before.
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, sha1_hex};
 use steadfast_lua::Engine;
 
@@ -22,7 +22,7 @@ fn call(engine: &mut Engine, code: &str, name: &str) -> Outcome {
 
 fn load(code: &str) -> Result<Vec<String>, String> {
     let loaded = Engine::new().load(code.as_bytes(), BUDGET.instructions, &mut Host::new(BUDGET));
-    let name = |function: steadfast_core::functions::Function| function.name;
+    let name = |function: steadfast_core::script::functions::Function| function.name;
     let text = |error: ReplyError| String::from_utf8_lossy(error.text()).into_owned();
     loaded.map(|it| it.into_iter().map(name).collect()).map_err(text)
 }

@@ -1,7 +1,7 @@
 //! A host with a few made-up commands and a memory limit.
 
-use steadfast_core::error::ReplyError;
-use steadfast_core::reply::Reply;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::script::{Called, ScriptEngine, ScriptFailure, ScriptHost, sha1_hex};
 use steadfast_lua::Engine;
 

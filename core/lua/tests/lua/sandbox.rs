@@ -1,7 +1,7 @@
 //! Scripts that try to get out, to go on for ever or to take all memory. Whatever they do, two engines agree on the outcome and on the
 //! instructions that it took, in bounded time, and nothing panics.
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::script::{ScriptEngine, ScriptFailure};
 use steadfast_lua::Engine;
 

@@ -1,6 +1,6 @@
 //! Faults of Lua 5.1 and its libraries that Redis has fixed. See <https://github.com/redis/redis/security/advisories>.
 
-use steadfast_core::reply::Reply;
+use steadfast_core::base::reply::Reply;
 
 use crate::sandbox::{error_of, run};
 

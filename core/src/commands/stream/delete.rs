@@ -3,19 +3,17 @@
 
 use alloc::vec::Vec;
 
-use super::PENDING_EDITS;
-use super::ids;
-use crate::access::{Txn, View};
-use crate::collections::{Group, Id, Stream};
-use crate::commands::args::Args;
-use crate::commands::{
-    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
-};
-use crate::error::{ReplyError, Result};
-use crate::events::Class;
-use crate::number::parse_int;
-use crate::reply::Reply;
-use crate::work::{self, FREE_PASSES, SEARCH};
+use super::{PENDING_EDITS, ids};
+use crate::base::cost::{self, FREE_PASSES, SEARCH};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::state::notify::Class;
+use crate::txn::{Txn, View};
+use crate::types::{Group, Id, Stream};
 
 pub(in crate::commands) const FAMILY: Family = Family {
     group: Families::Stream,
@@ -92,7 +90,7 @@ impl References {
         let groups = stream.ledger.groups().inspect(|(name, _)| view.work().read(name));
         let groups: Vec<_> = groups.map(|(_, group)| group).collect();
         let cause = "it looks up each entry in many consumer groups";
-        work::check_excess(groups.len().saturating_sub(FREE_PASSES), entries * SEARCH, cause)?;
+        cost::check_excess(groups.len().saturating_sub(FREE_PASSES), entries * SEARCH, cause)?;
         view.work().search(groups.len() * entries);
         Ok(groups)
     }

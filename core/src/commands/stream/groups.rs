@@ -4,20 +4,19 @@
 use alloc::vec::Vec;
 
 use super::{ENTRY_BYTES, PENDING_EDITS, end, id, ids, no_group, show, shown, start};
-use crate::access::{Txn, View};
-use crate::budget::{Budget, REPLY_BYTES};
-use crate::collections::{Consumer, Entry, Group, Id, Ledger, Pending, Stream};
-use crate::commands::args::Args;
-use crate::commands::lookup::wrong_subcommand;
-use crate::commands::repetition::refuse_repetition;
-use crate::commands::{
-    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
-};
-use crate::error::{ReplyError, Result};
-use crate::events::Class;
-use crate::number::{int_bytes, parse_int};
-use crate::reply::Reply;
-use crate::stamp::Now;
+use crate::base::budget::{Budget, REPLY_BYTES};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::{int_bytes, parse_int};
+use crate::base::reply::Reply;
+use crate::base::stamp::Now;
+use crate::commands::options::reply_limit::refuse_repetition;
+use crate::commands::table::wrong_subcommand;
+use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::state::notify::Class;
+use crate::txn::{Txn, View};
+use crate::types::{Consumer, Entry, Group, Id, Ledger, Pending, Stream};
 
 /// Entries that XAUTOCLAIM looks at for each that it may claim.
 const LOOKED_AT: usize = 10;

@@ -5,17 +5,16 @@ use alloc::vec::Vec;
 
 use super::groups::unknown_group;
 use super::{ENTRY_BYTES, all_shown, show, shown};
-use crate::access::View;
-use crate::collections::{Consumer, Group, Id, Pending, Stream};
-use crate::commands::args::Args;
-use crate::commands::lookup::wrong_subcommand;
-use crate::commands::{
-    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
-};
-use crate::error::{ReplyError, Result};
-use crate::number::parse_int;
-use crate::reply::Reply;
-use crate::stamp::UnixMillis;
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::base::stamp::UnixMillis;
+use crate::commands::table::wrong_subcommand;
+use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::txn::View;
+use crate::types::{Consumer, Group, Id, Pending, Stream};
 
 /// What FULL shows of each list if it is not told.
 const SHOWN: usize = 10;

@@ -10,16 +10,18 @@ mod trim;
 
 use alloc::vec::Vec;
 
-use super::args::Args;
-use super::lookup::wrong_arity;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
-use crate::access::{Txn, View};
-use crate::budget::{Budget, REPLY_BYTES};
-use crate::collections::{Entry, Id, Stream};
-use crate::error::{ReplyError, Result};
-use crate::events::Class;
-use crate::reply::Reply;
 use trim::{AskedId, Options};
+
+use super::table::wrong_arity;
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use crate::base::budget::{Budget, REPLY_BYTES};
+use crate::base::error::{ReplyError, Result};
+use crate::base::reply::Reply;
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::state::notify::Class;
+use crate::txn::{Txn, View};
+use crate::types::{Entry, Id, Stream};
 
 pub(super) const FAMILY: Family = Family {
     group: Group::Stream,

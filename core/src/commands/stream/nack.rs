@@ -2,15 +2,14 @@
 //! first; the handler below. Scripts: tests/scripts/stream.
 
 use super::{ids, no_group};
-use crate::access::Txn;
-use crate::collections::{DELIVERIES_MAX, Stream};
-use crate::commands::args::Args;
-use crate::commands::{
-    Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, KeyFlags, Keys,
-};
-use crate::error::{ReplyError, Result};
-use crate::number::parse_int;
-use crate::reply::Reply;
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::txn::Txn;
+use crate::types::{DELIVERIES_MAX, Stream};
 
 pub(in crate::commands) const FAMILY: Family = Family {
     group: Families::Stream,

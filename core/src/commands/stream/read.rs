@@ -4,22 +4,20 @@
 use alloc::vec::Vec;
 
 use super::{ENTRY_BYTES, PENDING_EDITS, all_shown, id, no_group, parts, show, shown};
-use crate::access::{Txn, TypeName, View};
-use crate::budget::Budget;
-use crate::canary::{Canary, is_planted};
-use crate::collections::{Consumer, Group, Id, Stream};
-use crate::commands::args::Args;
-use crate::commands::repetition::refuse_repetition;
-use crate::commands::{
-    Arity, Awaits, Blocking, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys,
-    NothingCame, Wait,
-};
-use crate::error::{ReplyError, Result};
-use crate::events::Class;
-use crate::number::parse_int;
-use crate::reply::Reply;
-use crate::stamp::UnixMillis;
-use crate::work::{self, FREE_PASSES};
+use crate::base::budget::Budget;
+use crate::base::canary::{Canary, is_planted};
+use crate::base::cost::{self, FREE_PASSES};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::base::stamp::UnixMillis;
+use crate::commands::options::reply_limit::refuse_repetition;
+use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
+use crate::machine::blocking::{Awaits, Blocking, NothingCame, Wait};
+use crate::spec::args::Args;
+use crate::state::notify::Class;
+use crate::txn::{Txn, TypeName, View};
+use crate::types::{Consumer, Group, Id, Stream};
 
 pub(in crate::commands) const FAMILY: Family = Family {
     group: Families::Stream,
@@ -244,7 +242,7 @@ fn xreadgroup(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {
     let (group, consumer) = asked.group.unwrap_or_default();
     let name_work = NAME_WORK_PER_BYTE * (group.len() + consumer.len());
     let streams = asked.streams.len() / 2;
-    work::check_excess(
+    cost::check_excess(
         streams.saturating_sub(FREE_PASSES),
         name_work,
         "it looks up long names in many streams",

@@ -1,14 +1,14 @@
 //! What XADD and XTRIM are told beside the entry: how much of a stream stays, and which id comes next.
 
-use super::delete::{Deleted, References};
-use super::{Id, id};
 use alloc::vec::Vec;
 
-use crate::access::View;
-use crate::collections::{Group, NodeLimits, Stream};
-use crate::commands::args::Args;
-use crate::error::{ReplyError, Result};
-use crate::number::parse_int;
+use super::delete::{Deleted, References};
+use super::{Id, id};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::spec::args::Args;
+use crate::txn::View;
+use crate::types::{Group, NodeLimits, Stream};
 
 /// Without LIMIT, approximate trimming removes at most the entries of this many full nodes.
 const DEFAULT_LIMIT_NODES: u64 = 100;

@@ -1,15 +1,16 @@
 //! The commands that wait for a member. Table first; handlers below in the same order. Scripts: tests/scripts/sortedset.
 
 use super::pop::{Extreme, MultiPop, first_of, pop, reply_with_key};
-use crate::access::{Txn, TypeName};
-use crate::commands::args::Args;
-use crate::commands::list_blocking::deadline;
+use crate::base::error::{ReplyError, Result};
+use crate::base::reply::Reply;
+use crate::commands::list::blocking::deadline;
 use crate::commands::{
-    Arity, Awaits, BlockHandler, Blocking, CommandSpec, Docs, Family, Flags, Group, Handler,
-    KeyFlags, Keys, NothingCame,
+    Arity, BlockHandler, CommandSpec, Docs, Family, Flags, Group, Handler, Keys,
 };
-use crate::error::{ReplyError, Result};
-use crate::reply::Reply;
+use crate::machine::blocking::{Awaits, Blocking, NothingCame};
+use crate::spec::args::Args;
+use crate::spec::key_flags::KeyFlags;
+use crate::txn::{Txn, TypeName};
 
 const fn block(run: BlockHandler) -> Handler {
     let (awaits, nothing) = (Awaits::All, NothingCame::NilArray);

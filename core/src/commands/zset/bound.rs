@@ -2,9 +2,9 @@
 
 use core::ops;
 
-use crate::collections::ZsetRef;
-use crate::error::{ReplyError, Result};
-use crate::number::{parse_double_loosely, parse_int};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::{parse_double_loosely, parse_int};
+use crate::types::ZsetRef;
 
 /// How a range is given.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -7,18 +7,18 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use crate::access::{Txn, View};
-use crate::budget::Budget;
-use crate::collections::{SetRef, Zset, ZsetRef};
-use crate::commands::args::{Args, keyword};
-use crate::commands::repetition::{
+use crate::base::budget::Budget;
+use crate::base::cost::{FREE_PASSES, Work};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::{parse_double, parse_int};
+use crate::base::reply::Reply;
+use crate::commands::options::reply_limit::{
     COLLECTION_WORK_PER_BYTE, check_difference, check_repeated_keys,
 };
-use crate::error::{ReplyError, Result};
-use crate::number::{parse_double, parse_int};
-use crate::record::CollectionRef;
-use crate::reply::Reply;
-use crate::work::{FREE_PASSES, Work};
+use crate::spec::args::{Args, keyword};
+use crate::txn::{Txn, View};
+use crate::types::value::CollectionRef;
+use crate::types::{SetRef, Zset, ZsetRef};
 
 /// Which sets are combined.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -365,7 +365,7 @@ fn store(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::collections::Set;
+    use crate::types::Set;
 
     fn outcome(call: &Call<'_>, operation: Operation) -> Vec<(Vec<u8>, f64)> {
         let members = call.run(operation).into_iter();

@@ -3,13 +3,13 @@
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use crate::access::{Txn, View};
-use crate::collections::{Zset, ZsetRef};
-use crate::commands::args::{Args, keyword};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_double;
+use crate::base::reply::Reply;
 use crate::commands::wrong_arity;
-use crate::error::{ReplyError, Result};
-use crate::number::parse_double;
-use crate::reply::Reply;
+use crate::spec::args::{Args, keyword};
+use crate::txn::{Txn, View};
+use crate::types::{Zset, ZsetRef};
 
 /// What ZADD is told in front of the scores.
 #[derive(Default)]

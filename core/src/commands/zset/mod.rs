@@ -1,16 +1,16 @@
 //! Commands on sorted sets. The table is here; its handlers are in the modules beside it, each in the order of the table. Those that wait
 //! (BZPOPMIN and kin) pop with `pop`. Scripts: tests/scripts/sortedset.
 
-use super::no_op::no_member_to_pop;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, KeyFlags, Keys};
+use super::options::no_op::no_member_to_pop;
+use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use crate::spec::key_flags::KeyFlags;
 
 pub(super) mod blocking;
 mod bound;
 mod combine;
 pub(super) mod member;
-
 mod pick;
-pub(super) mod pop;
+mod pop;
 mod range;
 
 pub(super) const FAMILY: Family = Family {

@@ -3,15 +3,15 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use crate::access::View;
-use crate::collections::{Zset, ZsetRef};
-use crate::commands::args::Args;
-use crate::commands::random::CHOSEN_BYTES;
-use crate::commands::scan::{self, ScanOptions, Scanned};
-use crate::error::{ReplyError, Result};
-use crate::number::{parse_int, print_double};
-use crate::reply::Reply;
-use crate::rng::Rng;
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::{parse_int, print_double};
+use crate::base::reply::Reply;
+use crate::base::rng::Rng;
+use crate::commands::options::random::CHOSEN_BYTES;
+use crate::commands::options::scan::{self, ScanOptions, Scanned};
+use crate::spec::args::Args;
+use crate::txn::View;
+use crate::types::{Zset, ZsetRef};
 
 /// How many members ZRANDMEMBER answers that may come more than once. Redis answers any number of them, until it is out of memory.
 const REPEATED_MAX: u64 = 1 << 20;

@@ -2,13 +2,13 @@
 
 use alloc::vec::Vec;
 
-use crate::access::{Txn, View};
-use crate::budget::REPLY_BYTES;
-use crate::collections::Zset;
-use crate::commands::args::Args;
-use crate::error::{ReplyError, Result};
-use crate::number::parse_int;
-use crate::reply::Reply;
+use crate::base::budget::REPLY_BYTES;
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::spec::args::Args;
+use crate::txn::{Txn, View};
+use crate::types::Zset;
 
 /// Where members are popped.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,13 @@
 //! Ranges: counted, answered, stored and removed.
 
 use super::bound::{By, Range};
-use crate::access::{Txn, View};
-use crate::budget::REPLY_BYTES;
-use crate::collections::{Zset, ZsetRef};
-use crate::commands::args::{Args, keyword};
-use crate::error::{ReplyError, Result};
-use crate::number::parse_int;
-use crate::reply::Reply;
+use crate::base::budget::REPLY_BYTES;
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::spec::args::{Args, keyword};
+use crate::txn::{Txn, View};
+use crate::types::{Zset, ZsetRef};
 
 /// What a command's name leaves open.
 #[derive(Clone, Copy)]

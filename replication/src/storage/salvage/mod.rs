@@ -9,8 +9,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use raft::eraftpb::ConfChangeType;
+use steadfast_core::base::stamp::Stamp;
 
-use steadfast_core::stamp::Stamp;
+use read_only::ReadOnly;
+use scan::{LogScan, Run};
 
 use super::files::{read_front, read_part};
 use super::log_end::{self, LogEnd};
@@ -26,8 +28,6 @@ use crate::electorate::Electorate;
 use crate::formation::Record;
 use crate::ports::Disk;
 use crate::wire::ConfChange;
-use read_only::ReadOnly;
-use scan::{LogScan, Run};
 
 /// An entry of the log. The order is Raft's: the log with the greater last position is more up to date.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]

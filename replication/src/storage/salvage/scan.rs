@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-
-use steadfast_core::stamp::Stamp;
+use steadfast_core::base::stamp::Stamp;
 
 use super::Position;
 use crate::ports::{Disk, File};

@@ -3,8 +3,8 @@
 use std::io;
 
 use bytes::Bytes;
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 
 use super::super::arrival::{self, Arrival, Receive, Received, Verdict};
@@ -96,7 +96,7 @@ impl<D: Disk> Writer<D> {
             return Ok(());
         };
         remove_if_there(&*self.store.disk, &snapshot::own_part_name(saving.meta.index))?;
-        mark::reached(Mark::SnapshotNotSaved);
+        coverage::reached(Mark::SnapshotNotSaved);
         self.report(LogDone::SnapshotFailed { why: error.to_string() }).await;
         Ok(())
     }
@@ -137,7 +137,7 @@ impl<D: Disk> Writer<D> {
             Ok(Some(false)) => Some(Verdict::Damaged),
             Ok(None) => None,
             Err(error) if error.is_no_space() => {
-                mark::reached(Mark::InstallAwaitedRoom);
+                coverage::reached(Mark::InstallAwaitedRoom);
                 if self.had_room {
                     tracing::error!(
                         "a snapshot of the leader's state finds no room: {error} It is tried again."
@@ -220,7 +220,7 @@ impl<D: Disk> Writer<D> {
                 Ok(()) => {}
                 Err(error) if error.is_no_space() => {
                     self.install = Some(install);
-                    mark::reached(Mark::InstallAwaitedRoom);
+                    coverage::reached(Mark::InstallAwaitedRoom);
                     self.space(false).await;
                     return Ok(false);
                 }

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use steadfast_core::canary::{Canary, is_planted};
-use steadfast_core::mark::{self, Mark};
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::coverage::{self, Mark};
 use tokio::io::{AsyncWrite, BufReader};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
@@ -118,7 +118,7 @@ impl Arriving {
             return Err(invalid("a snapshot that goes on where nothing is held"));
         }
         if come > 0 {
-            mark::reached(Mark::SnapshotResumed);
+            coverage::reached(Mark::SnapshotResumed);
         }
         let arrival = self.way.is_none().then(|| {
             let (parts, received) = mpsc::channel(PIECES_MAX);
@@ -136,7 +136,7 @@ impl Arriving {
     fn way(&self, stream: u64) -> io::Result<(mpsc::Sender<Part>, bool)> {
         let held = self.held.as_ref().zip(self.way.as_ref()).filter(|_| self.streams == stream);
         let (held, way) = held.ok_or_else(|| {
-            mark::reached(Mark::StreamReplaced);
+            coverage::reached(Mark::StreamReplaced);
             invalid("a newer stream took the place of this one")
         })?;
         Ok((way.parts.clone(), held.come < held.bytes))
@@ -251,7 +251,7 @@ impl<N: Net> Shared<N> {
 
     /// Waits before the failure is reported, for it is sent again then: longer each time, until the peer dials.
     async fn not_delivered(&self, to: u64, error: &io::Error) {
-        mark::reached(Mark::SnapshotNotDelivered);
+        coverage::reached(Mark::SnapshotNotDelivered);
         let known = self.failing.borrow().get(&to).copied();
         let told = known.map(|known| known.told).filter(|told| told.elapsed() < TOLD_EVERY);
         if told.is_none() {

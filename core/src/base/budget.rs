@@ -1,0 +1,211 @@
+//! The memory budget of the running request.
+//!
+//! A command reserves memory before it allocates it. The first reservation that exceeds the limit fails, and the budget remembers the
+//! failure. The state machine then discards the command's result and rolls the request back, so a command that cannot return an error at
+//! that point may simply stop early.
+//!
+//! Every amount is an estimate that depends only on the state and the request, never on capacities or addresses. All replicas therefore
+//! reach the same verdict on a write. See `docs/decisions/2026-12-26-requests-have-a-memory-budget.md`.
+
+use alloc::vec::Vec;
+use core::cell::Cell;
+
+use super::error::{ReplyError, Result};
+use super::reply::Reply;
+
+/// Bytes that one element of a reply takes, without its contents.
+pub(crate) const REPLY_BYTES: usize = 32;
+/// Bytes that the allocator adds to an allocation.
+pub(crate) const ALLOCATION_BYTES: usize = 24;
+/// Bytes that a collection needs for an element, beside the element's own.
+pub(crate) const ELEMENT_BYTES: usize = 16;
+
+const _: () = assert!(size_of::<Reply<'_>>() <= REPLY_BYTES);
+
+/// Counts the memory of the running request against a limit. The default has no limit.
+#[derive(Clone, Debug)]
+pub(crate) struct Budget {
+    /// The most that `held` and `reserved` may add up to.
+    limit: Cell<u64>,
+    /// The limit of all replicas. `limit` is lower while this replica holds memory that it would have to release first.
+    shared_limit: Cell<u64>,
+    /// Bytes of the state and the undo list when the running command began.
+    held: Cell<u64>,
+    /// Bytes that the running command has reserved, and the script or transaction around it.
+    reserved: Cell<u64>,
+    /// The total that the first failed reservation asked for; 0 if none has failed.
+    needed: Cell<u64>,
+    /// The highest total at the end of a command.
+    peak: Cell<u64>,
+}
+
+/// The reservations that existed before a command began. They outlive the command.
+#[derive(Clone, Copy, Debug, Default)]
+#[must_use]
+pub(crate) struct Enclosing(u64);
+
+impl Default for Budget {
+    fn default() -> Self {
+        let zero = || Cell::new(0);
+        let (limit, shared_limit) = (Cell::new(u64::MAX), Cell::new(u64::MAX));
+        Self { limit, shared_limit, held: zero(), reserved: zero(), needed: zero(), peak: zero() }
+    }
+}
+
+impl Budget {
+    /// The error of a failed reservation. The state machine replaces it with a text that has the numbers.
+    pub(crate) const EXCEEDED: ReplyError = ReplyError::fixed(
+        "OOM the command needs more memory than is available; it was not applied",
+    );
+
+    /// Starts a request. The state holds `held` bytes, and the total may grow to `limit`.
+    #[inline]
+    pub(crate) fn start(&self, held: u64, limit: u64) {
+        self.limit.set(limit);
+        self.shared_limit.set(limit);
+        self.held.set(held);
+        self.reserved.set(0);
+        self.needed.set(0);
+        self.peak.set(held);
+    }
+
+    /// Lowers the limit of the request on this replica only.
+    pub(crate) fn restrict(&self, limit: u64) {
+        self.limit.set(self.limit.get().min(limit));
+    }
+
+    /// Continues the request of which `saved` is a clone.
+    pub(crate) fn resume(&self, saved: &Self) {
+        let inner_peak = self.peak();
+        self.limit.set(saved.limit.get());
+        self.shared_limit.set(saved.shared_limit.get());
+        self.held.set(saved.held.get());
+        self.reserved.set(saved.reserved.get());
+        self.needed.set(saved.needed.get());
+        self.peak.set(saved.peak.get().max(inner_peak));
+    }
+
+    /// Starts a command of the request.
+    #[inline]
+    pub(crate) fn enter(&self) -> Enclosing {
+        Enclosing(self.reserved.get())
+    }
+
+    /// Ends a command and releases its reservations. The memory that it kept is now part of `held`.
+    ///
+    /// # Errors
+    /// A reservation has failed, or `held` is over the limit.
+    #[inline]
+    pub(crate) fn leave(&self, enclosing: Enclosing, held: u64) -> Result<()> {
+        if self.is_exceeded() {
+            return Err(Self::EXCEEDED);
+        }
+        self.peak.set(self.peak());
+        self.reserved.set(enclosing.0);
+        self.held.set(held);
+        self.reserve(0)
+    }
+
+    /// Bytes that can still be reserved, apart from the restriction of this replica.
+    pub(crate) const fn available(&self) -> u64 {
+        self.shared_limit.get().saturating_sub(self.held.get() + self.reserved.get())
+    }
+
+    /// Releases bytes that the running command has reserved.
+    pub(crate) fn release(&self, bytes: usize) {
+        self.peak.set(self.peak());
+        self.reserved.set(self.reserved.get() - bytes as u64);
+    }
+
+    /// Reserves `bytes` until the command ends, and returns whether they fit.
+    #[inline]
+    pub(crate) fn admits(&self, bytes: usize) -> bool {
+        let reserved = self.reserved.get().saturating_add(bytes as u64);
+        let total = self.held.get().saturating_add(reserved);
+        if self.is_exceeded() {
+            return false;
+        }
+        if total > self.limit.get() {
+            self.needed.set(total);
+            return false;
+        }
+        self.reserved.set(reserved);
+        true
+    }
+
+    /// Returns whether `bytes` would fit, without reserving them.
+    pub(crate) const fn has_room(&self, bytes: usize) -> bool {
+        (self.held.get() + self.reserved.get()).saturating_add(bytes as u64) <= self.limit.get()
+    }
+
+    /// Reserves `bytes` until the command ends.
+    #[inline]
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<()> {
+        if self.admits(bytes) { Ok(()) } else { Err(Self::EXCEEDED) }
+    }
+
+    /// Reserves `count` items of `bytes` each.
+    #[inline]
+    pub(crate) fn reserve_each(&self, count: usize, bytes: usize) -> Result<()> {
+        self.reserve(count.saturating_mul(bytes))
+    }
+
+    /// Returns whether `bytes` fit that are freed again before the next reservation.
+    pub(crate) fn admits_briefly(&self, bytes: usize) -> bool {
+        let before = self.reserved.get();
+        let fits = self.admits(bytes);
+        self.peak.set(self.peak());
+        self.reserved.set(before);
+        fits
+    }
+
+    /// Returns whether there is memory to look `member` up in a collection, which copies it into a search key.
+    pub(crate) fn admits_lookup(&self, member: &[u8]) -> bool {
+        self.admits_briefly(member.len())
+    }
+
+    /// Reserves an element of `length` bytes that is stored `copies` times in a collection, and returns whether it fits.
+    pub(crate) fn admits_element(&self, length: usize, copies: usize) -> bool {
+        // The collection first builds the entry in a buffer.
+        self.admits(copies * (length + ELEMENT_BYTES)) && self.admits_briefly(2 * length)
+    }
+
+    /// Reserves a copy of `bytes` as an element of a reply, and returns whether it fits.
+    pub(crate) fn admits_copy(&self, bytes: &[u8]) -> bool {
+        self.admits(bytes.len() + ALLOCATION_BYTES + 2 * REPLY_BYTES)
+    }
+
+    /// Collects the elements of a reply until the budget is exceeded. The caller reserves what the elements contain.
+    pub(crate) fn collect<'a>(&self, elements: impl Iterator<Item = Reply<'a>>) -> Vec<Reply<'a>> {
+        elements.take_while(|_| self.admits(REPLY_BYTES)).collect()
+    }
+
+    /// Copies the bytes that a reply borrows. Returns nil if the copies do not fit.
+    pub(crate) fn own(&self, reply: Reply<'_>) -> Reply<'static> {
+        if self.admits(reply.borrowed_bytes()) { reply.into_owned() } else { Reply::Nil }
+    }
+
+    /// Whether a reservation of this request has failed.
+    #[inline]
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.needed.get() > 0
+    }
+
+    /// The total that the first failed reservation asked for.
+    #[inline]
+    pub(crate) fn needed(&self) -> Option<u64> {
+        Some(self.needed.get()).filter(|needed| *needed > 0)
+    }
+
+    /// The highest total that this request has reached.
+    pub(crate) fn peak(&self) -> u64 {
+        self.peak.get().max(self.held.get() + self.reserved.get())
+    }
+}
+
+/// Makes room for `additional` bytes. The capacity grows by an eighth, so that little of a large buffer is unused.
+pub(crate) fn grow(bytes: &mut Vec<u8>, additional: usize) {
+    if bytes.capacity() - bytes.len() < additional {
+        bytes.reserve_exact(additional.max(bytes.len() / 8));
+    }
+}

@@ -1,0 +1,255 @@
+//! Glob patterns, with the syntax and the results of Redis's `stringmatchlen`.
+//!
+//! Stars divide a pattern into segments of fixed length. The first segment must match at the start of the subject, the last at its end,
+//! and each segment in between takes its leftmost match. There is no backtracking, so for a pattern that passes [`check`] the time is
+//! linear in the length of the subject, however long the pattern is.
+
+use alloc::vec::Vec;
+
+use super::error::{ReplyError, Result};
+
+/// Limit on the pattern bytes in classes and repeated stars. They are the only bytes that are read without advancing in the subject.
+const CLASS_AND_STAR_BYTES_MAX: usize = 1024;
+/// Limit on the subject bytes that a segment between two stars may match if it contains `?` or a class.
+const WILDCARD_SEGMENT_BYTES_MAX: usize = u128::BITS as usize;
+/// A segment of up to this many pattern bytes is tried at each position, which needs no setup.
+const SHORT_SEGMENT_BYTES_MAX: usize = 16;
+/// Redis gives up on a pattern in which more segments than this follow a star, and reports no match.
+const SEGMENTS_MAX: usize = 1000;
+/// The work of reading one byte of a pattern or subject, in the unit of `crate::base::cost`.
+const WORK_PER_BYTE: usize = 8;
+
+const TOO_COMPLEX: ReplyError = ReplyError::fixed(
+    "ERR the pattern is too complex; the command was not applied. Use at most 1024 bytes of [classes] and repeated stars, and at most 128 \
+     characters between two stars if they include ? or a class",
+);
+
+/// Checks that [`matches()`] takes linear time with this pattern. Every pattern from a client must pass this check.
+///
+/// # Errors
+/// The pattern exceeds a limit, which the error states.
+pub fn check(pattern: &[u8]) -> Result<()> {
+    let (mut rest, mut class_and_star_bytes) = (pattern, 0);
+    let mut follows_star = false;
+    while let Some(segment) = Segment::first_of(rest, usize::MAX) {
+        class_and_star_bytes += segment.class_bytes;
+        let Some(after_star) = rest.get(segment.text.len() + 1..) else { break };
+        if follows_star && !segment.is_literal && segment.length > WILDCARD_SEGMENT_BYTES_MAX {
+            return Err(TOO_COMPLEX);
+        }
+        class_and_star_bytes += usize::from(follows_star && segment.length == 0);
+        (rest, follows_star) = (after_star, true);
+    }
+    if class_and_star_bytes > CLASS_AND_STAR_BYTES_MAX { Err(TOO_COMPLEX) } else { Ok(()) }
+}
+
+/// Estimates the work of matching a checked pattern against a subject of `subject_bytes`, in the unit of `crate::base::cost`.
+pub(crate) fn work(pattern: &[u8], subject_bytes: usize) -> usize {
+    // A subject byte uses up at most a star, a backslash and a literal.
+    let read = pattern.get(..3 * subject_bytes + CLASS_AND_STAR_BYTES_MAX).unwrap_or(pattern);
+    let searches = read.iter().filter(|byte| **byte == b'*').nth(1).is_some();
+    WORK_PER_BYTE * (read.len() + if searches { subject_bytes } else { 0 })
+}
+
+/// Whether `subject` matches `pattern`.
+pub fn matches(mut pattern: &[u8], mut subject: &[u8]) -> bool {
+    if subject.is_empty() {
+        // Redis's loop over a pattern ends before it begins, except for the pattern that it does not look at.
+        return pattern.is_empty() || pattern == b"*";
+    }
+    while pattern.first().is_some_and(|first| *first != b'*') {
+        let Some((byte, rest)) = subject.split_first() else { return false };
+        let (true, used) = one(pattern, *byte) else { return false };
+        (pattern, subject) = (&pattern[used..], rest);
+    }
+    let mut segments = 0;
+    while let [b'*', rest @ ..] = pattern {
+        let Some(segment) = Segment::first_of(rest, subject.len()) else { return false };
+        segments += usize::from(segment.length > 0);
+        if segments > SEGMENTS_MAX {
+            return false;
+        }
+        pattern = &rest[segment.text.len()..];
+        if pattern.is_empty() {
+            return segment.matches(&subject[subject.len() - segment.length..]);
+        }
+        let Some(start) = segment.find(subject) else { return false };
+        subject = &subject[start + segment.length..];
+    }
+    subject.is_empty()
+}
+
+/// A part of a pattern without stars.
+struct Segment<'a> {
+    text: &'a [u8],
+    /// The number of subject bytes that the segment matches.
+    length: usize,
+    /// Whether the segment contains neither `?` nor a class.
+    is_literal: bool,
+    class_bytes: usize,
+}
+
+impl<'a> Segment<'a> {
+    /// The segment up to the first star of `pattern`, or `None` if it would match more than `length_max` bytes.
+    fn first_of(pattern: &'a [u8], length_max: usize) -> Option<Self> {
+        let mut segment = Self { text: &[], length: 0, is_literal: true, class_bytes: 0 };
+        let mut at = 0;
+        while let Some(&first) = pattern.get(at).filter(|first| **first != b'*') {
+            if segment.length == length_max {
+                return None;
+            }
+            let (_, used) = one(&pattern[at..], 0);
+            segment.length += 1;
+            segment.is_literal &= !matches!(first, b'?' | b'[');
+            segment.class_bytes += if first == b'[' { used } else { 0 };
+            at += used;
+        }
+        Some(Self { text: &pattern[..at], ..segment })
+    }
+
+    /// For each position of the segment, whether `byte` matches there.
+    fn positions(&self, byte: u8) -> impl Iterator<Item = bool> {
+        let mut rest = self.text;
+        (0..self.length).map(move |_| {
+            let (is_match, used) = one(rest, byte);
+            rest = &rest[used..];
+            is_match
+        })
+    }
+
+    /// Whether the segment matches `window`, which has the segment's length.
+    fn matches(&self, window: &[u8]) -> bool {
+        let mut rest = self.text;
+        window.iter().all(|byte| {
+            let (is_match, used) = one(rest, *byte);
+            rest = &rest[used..];
+            is_match
+        })
+    }
+
+    /// The start of the leftmost match in `subject`.
+    fn find(&self, subject: &[u8]) -> Option<usize> {
+        let is_long = self.text.len() > SHORT_SEGMENT_BYTES_MAX;
+        if self.length == 0 {
+            Some(0)
+        } else if is_long && self.is_literal {
+            memchr::memmem::find(subject, &self.unescaped())
+        } else if is_long && self.length <= WILDCARD_SEGMENT_BYTES_MAX {
+            self.find_by_shift_and(subject)
+        } else {
+            subject.windows(self.length).position(|window| self.matches(window))
+        }
+    }
+
+    fn unescaped(&self) -> Vec<u8> {
+        let mut bytes = self.text.iter().copied();
+        let next = || {
+            bytes.next().map(|byte| if byte == b'\\' { bytes.next().unwrap_or(byte) } else { byte })
+        };
+        core::iter::from_fn(next).collect()
+    }
+
+    /// The shift-and algorithm (Baeza-Yates and Gonnet, 1992): bit `i` of `state` is set if the first `i + 1` positions of the segment
+    /// match the bytes that were read last.
+    fn find_by_shift_and(&self, subject: &[u8]) -> Option<usize> {
+        let mask_of = |byte| {
+            let positions = self.positions(byte).enumerate();
+            positions.fold(0, |mask, (at, is_match)| mask | u128::from(is_match) << at)
+        };
+        let (mut masks, mut state) = ([None; 256], 0_u128);
+        let last = subject.iter().position(|byte| {
+            let mask = masks[usize::from(*byte)].get_or_insert_with(|| mask_of(*byte));
+            state = (state << 1 | 1) & *mask;
+            state >> (self.length - 1) == 1
+        })?;
+        Some(last + 1 - self.length)
+    }
+}
+
+/// Whether `byte` matches the first element of `pattern`, and the length of that element.
+#[inline]
+fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
+    match pattern {
+        [] => (false, 0),
+        [b'?', ..] => (true, 1),
+        [b'[', rest @ ..] => {
+            let (is_match, used) = class(rest, byte);
+            (is_match, used + 1)
+        }
+        [b'\\', escaped, ..] => (*escaped == byte, 2),
+        [plain, ..] => (*plain == byte, 1),
+    }
+}
+
+/// Like [`one`], for the class after an opening bracket. A class that is not closed ends with the pattern.
+fn class(pattern: &[u8], byte: u8) -> (bool, usize) {
+    let negated = pattern.first() == Some(&b'^');
+    let mut at = usize::from(negated);
+    let mut found = false;
+    loop {
+        match pattern.get(at..).unwrap_or_default() {
+            [] => break,
+            [b'\\', escaped, ..] => {
+                found |= *escaped == byte;
+                at += 2;
+            }
+            [b']', ..] => {
+                at += 1;
+                break;
+            }
+            [one, b'-', other, ..] => {
+                let (low, high) = (one.min(other), one.max(other));
+                found |= (low..=high).contains(&&byte);
+                at += 3;
+            }
+            [plain, ..] => {
+                found |= *plain == byte;
+                at += 1;
+            }
+        }
+    }
+    (found != negated, at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The cases of Redis's own documentation, and its corners.
+    #[test]
+    fn as_redis_matches() {
+        for (pattern, subject, expected) in [
+            ("h?llo", "hello", true),
+            ("h*llo", "heeeello", true),
+            ("h*llo", "hllo", true),
+            ("h[ae]llo", "hillo", false),
+            ("h[^e]llo", "hallo", true),
+            ("h[^e]llo", "hello", false),
+            ("h[a-b]llo", "hbllo", true),
+            ("h[b-a]llo", "hallo", true),
+            ("h\\[llo", "h[llo", true),
+            ("[a\\]b]", "]", true),
+            ("[abc", "c", true),
+            ("*", "", true),
+            ("", "", true),
+            ("", "x", false),
+            ("a*b*c", "axxbyyc", true),
+            ("a*b*c", "axxbyy", false),
+            ("\\", "\\", true),
+        ] {
+            assert_eq!(
+                matches(pattern.as_bytes(), subject.as_bytes()),
+                expected,
+                "{pattern} {subject}"
+            );
+        }
+    }
+
+    /// A pattern made to explode ends at once.
+    #[test]
+    fn hostile_patterns_end() {
+        let subject = [b'a'; 5000];
+        assert!(matches(&b"a*".repeat(40), &subject));
+        assert!(!matches(&[&b"a*".repeat(40)[..], b"b"].concat(), &subject));
+    }
+}

@@ -1,0 +1,7 @@
+//! Options and logic that several command groups share.
+
+pub(super) mod expiry;
+pub(super) mod no_op;
+pub(super) mod random;
+pub(super) mod reply_limit;
+pub(super) mod scan;

@@ -1,0 +1,282 @@
+//! What can be asked of the state machine beside reads: figures, its own and the gateways' whereabouts, and the digest of all of it.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::{GatewayState, StateMachine, Statistics};
+use crate::acl::Users;
+use crate::base::stamp::{Stamp, UnixMillis};
+use crate::base::xxh3::xxh3_128;
+use crate::keyspace::slot::SlotRef;
+use crate::state::Database;
+use crate::state::local::stats::Lookups;
+use crate::state::pubsub::{Counts, Kind, Subscriber};
+use crate::state::settings::Settings;
+use crate::types::value::KEY_OVERHEAD_BYTES;
+
+/// Figures of one database.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DatabaseStats {
+    /// Keys, those included that are past their deadline and not yet deleted.
+    pub keys: u64,
+    /// Keys with a deadline.
+    pub expires: u64,
+    /// Mean remaining time of those, by the last stamp.
+    pub avg_ttl_ms: u64,
+    /// Hashes some of whose fields have a deadline.
+    pub subexpiry: u64,
+}
+
+impl DatabaseStats {
+    pub(crate) fn of(database: &Database, now: UnixMillis) -> Self {
+        Self {
+            keys: database.key_count() as u64,
+            expires: database.deadlines.count(),
+            avg_ttl_ms: database.deadlines.mean_after(now.0),
+            subexpiry: database.deadlines.field_count() as u64,
+        }
+    }
+}
+
+/// See [`StateMachine::holdings`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Holdings {
+    /// Keys of all databases.
+    pub keys: u64,
+    /// What of [`StateMachine::used_bytes`] is neither keys' names nor values.
+    pub overhead_bytes: u64,
+    /// Cached scripts, including those in this node's own cache.
+    pub scripts: u64,
+    /// What they take.
+    pub script_bytes: u64,
+    /// Libraries of functions.
+    pub libraries: u64,
+    /// Their functions.
+    pub functions: u64,
+    /// What they take.
+    pub library_bytes: u64,
+    /// Keys that somebody waits for, on any node.
+    pub awaited_keys: u64,
+    /// Those of them whose deletion would end somebody's wait.
+    pub ending_keys: u64,
+    /// Requests that wait for a key, and not for ever.
+    pub timed_requests: u64,
+}
+
+impl StateMachine {
+    /// Index of the last entry applied.
+    pub const fn applied_index(&self) -> u64 {
+        self.applied
+    }
+
+    /// Stamp of the last entry applied.
+    pub const fn last_stamp(&self) -> Stamp {
+        self.stamp
+    }
+
+    /// What entries mean from here on.
+    pub const fn level(&self) -> u32 {
+        self.level
+    }
+
+    /// Whether somebody may want to hear that a read found nothing (`notify-keyspace-events` with `m`): only what is in the log is told.
+    pub const fn hears_misses(&self) -> bool {
+        self.keyspace.settings().hears_misses()
+    }
+
+    /// The revision counter.
+    pub const fn revision(&self) -> u64 {
+        self.keyspace.revision
+    }
+
+    /// The number of changes of keys and function libraries since this replica was created or restored. Replicas do not agree on it.
+    pub const fn changes(&self) -> u64 {
+        self.keyspace.changes
+    }
+
+    /// How often FLUSHALL has run since this replica was created or restored, even if it was rolled back. Replicas do not agree on it.
+    pub const fn flushes(&self) -> u64 {
+        self.keyspace.flushes
+    }
+
+    /// The cluster's identity; 0 before bootstrap.
+    pub const fn cluster_id(&self) -> u128 {
+        self.cluster_id
+    }
+
+    /// What the state knows of a gateway.
+    pub fn gateway(&self, node: u64) -> Option<GatewayState> {
+        self.gateways.get(&node).map(|gateway| gateway.state)
+    }
+
+    /// All gateways, by node id.
+    pub fn gateways(&self) -> impl Iterator<Item = (u64, GatewayState)> {
+        self.gateways.iter().map(|(node, gateway)| (*node, gateway.state))
+    }
+
+    /// Where clients find a node, `host:port`, as it said last; none if it never said.
+    pub fn announced(&self, node: u64) -> Option<&str> {
+        let gateway = self.gateways.get(&node)?;
+        Some(&*gateway.announced).filter(|address| !address.is_empty())
+    }
+
+    /// The keys of a slot that live by the last stamp, `count` at the most, with the number of all of them. A cluster client
+    /// means database 0.
+    pub fn keys_of_slot(&self, slot: usize, count: usize) -> (Vec<&[u8]>, usize) {
+        let items = self.keyspace.databases[0].slots.get(slot).into_iter().flat_map(SlotRef::items);
+        let now = self.stamp.time.0;
+        let live = items.filter(|item| item.record.is_live(now));
+        (live.clone().take(count).map(|item| item.key).collect(), live.count())
+    }
+
+    /// What all nodes are set to.
+    pub const fn settings(&self) -> &Settings {
+        self.keyspace.settings()
+    }
+
+    /// Who may do what, on all nodes.
+    pub const fn users(&self) -> &Users {
+        &self.keyspace.acl.users
+    }
+
+    /// The texts of all libraries of functions, in order of their names.
+    pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
+        self.keyspace.libraries.iter().map(|library| library.text())
+    }
+
+    /// How much a client is subscribed to.
+    pub fn subscriptions_of(&self, who: Subscriber) -> Counts {
+        self.keyspace.pubsub.counts_of(who)
+    }
+
+    /// What a client is subscribed to, in order.
+    pub fn subscriptions_named(&self, kind: Kind, who: Subscriber) -> Vec<Arc<[u8]>> {
+        self.keyspace.pubsub.names_of(kind, who)
+    }
+
+    /// How many names of a kind clients of the cluster are subscribed to.
+    pub fn subscribed_names(&self, kind: Kind) -> usize {
+        self.keyspace.pubsub.count(kind)
+    }
+
+    /// The earliest deadline of any key, field or request that waits, for the tick that the leader proposes.
+    pub fn next_deadline(&self) -> Option<UnixMillis> {
+        let firsts = self.keyspace.databases.iter().filter_map(|db| db.deadlines.first());
+        let waiter = self.keyspace.waiters.next_due();
+        let fields = self.keyspace.databases.iter().filter_map(|db| db.deadlines.first_field());
+        let fields = fields.map(|(deadline, _)| deadline);
+        firsts.map(|deadline| deadline.at).chain(fields).chain(waiter).min().map(UnixMillis)
+    }
+
+    /// Order-free digest of the whole state: equal applied index means equal digest.
+    pub fn digest(&self) -> u128 {
+        let mut facts = Vec::new();
+        let mut put = |number: u128| facts.extend_from_slice(&number.to_le_bytes());
+        put(u128::from(self.stamp.time.0));
+        put(u128::from(self.stamp.seed));
+        put(u128::from(self.stamp.wall_offset.0 as u64));
+        put(self.cluster_id);
+        put(u128::from(self.level));
+        put(u128::from(self.keyspace.revision));
+        put(u128::from(self.keyspace.room.exhausted_at));
+        self.keyspace.hash_key.iter().for_each(|word| put(u128::from(*word)));
+        for (db, database) in self.keyspace.databases.replicated() {
+            put(db as u128);
+            put(database.digest());
+            put(u128::from(database.swapped_at));
+            put(u128::from(database.flushed_at));
+        }
+        for (node, gateway) in &self.gateways {
+            put(u128::from(*node));
+            put(u128::from(gateway.state.incarnation));
+            put(u128::from(gateway.state.passed));
+            put(xxh3_128(gateway.announced.as_bytes()));
+            put(xxh3_128(&gateway.joined));
+            put(u128::from(gateway.flags()));
+            put(u128::from(gateway.room_bytes));
+            gateway.away_since.inspect(|since| put(u128::from(since.0)));
+            if !gateway.start_record.is_empty() {
+                put(xxh3_128(&gateway.start_record));
+            }
+        }
+        put(self.keyspace.waiters.digest());
+        put(u128::from(self.keyspace.waiters.next_number()));
+        let (loaded, evaled) = self.keyspace.scripts.names();
+        loaded.for_each(|sha| put(xxh3_128(sha)));
+        evaled.for_each(|sha| put(!xxh3_128(sha)));
+        put(self.keyspace.pubsub.digest());
+        self.keyspace.settings().values().iter().for_each(|value| put(u128::from(*value)));
+        put(xxh3_128(self.keyspace.settings().protected_keys().text().as_bytes()));
+        Some(self.users().digest()).filter(|term| *term != 0).into_iter().for_each(&mut put);
+        self.keyspace.libraries.digests().for_each(&mut put);
+        xxh3_128(&facts)
+    }
+
+    /// Keys of a database, as DBSIZE counts them.
+    pub fn key_count(&self, db: usize) -> usize {
+        self.keyspace.db(db).key_count()
+    }
+
+    /// Figures of one database, for INFO.
+    pub fn database_stats(&self, db: usize) -> DatabaseStats {
+        DatabaseStats::of(self.keyspace.db(db), self.stamp.time)
+    }
+
+    /// The numbers of the databases that contain keys, in order.
+    pub fn databases_in_use(&self) -> impl Iterator<Item = usize> {
+        self.keyspace.databases.in_use()
+    }
+
+    /// Counters since this replica was made or restored.
+    pub const fn statistics(&self) -> Statistics {
+        self.statistics
+    }
+
+    /// A running estimate of the work that commands have done on this replica, in script instructions. The difference between two
+    /// values is the work in between. It is not part of the replicated state.
+    pub fn work_instructions(&self) -> u64 {
+        self.keyspace.work.total_instructions()
+    }
+
+    /// What the state holds beside keys and values.
+    pub fn holdings(&self) -> Holdings {
+        let keys = self.keyspace.databases.iter().map(Database::key_count).sum::<usize>();
+        let (scripts, script_bytes) = self.keyspace.scripts.size();
+        let (local_scripts, local_script_bytes) = self.keyspace.local_scripts.size();
+        let (libraries, functions, library_bytes) = self.keyspace.libraries.size();
+        let (awaited_keys, timed_requests) = self.keyspace.waiters.size();
+        Holdings {
+            keys: keys as u64,
+            overhead_bytes: keys as u64 * KEY_OVERHEAD_BYTES,
+            scripts: (scripts + local_scripts) as u64,
+            script_bytes: (script_bytes + local_script_bytes) as u64,
+            libraries: libraries as u64,
+            functions: functions as u64,
+            library_bytes: library_bytes as u64,
+            awaited_keys: awaited_keys as u64,
+            ending_keys: self.keyspace.waiters.ending_keys() as u64,
+            timed_requests: timed_requests as u64,
+        }
+    }
+
+    /// How many keys and fields have ended at their deadlines.
+    pub const fn expired(&self) -> u64 {
+        self.statistics.expired_keys + self.statistics.expired_fields
+    }
+
+    /// Counts anew. Replicas may do so one by one.
+    pub fn reset_statistics(&mut self) {
+        self.statistics = Statistics::default();
+        self.keyspace.telling.forget_lookups(Lookups::default());
+    }
+
+    /// Estimate of the bytes that are kept only because a snapshot under way has yet to write them.
+    pub fn frozen_bytes(&self) -> u64 {
+        self.keyspace.frozen_bytes()
+    }
+
+    /// Deterministic estimate of the bytes that keys and values take.
+    pub fn used_bytes(&self) -> u64 {
+        self.keyspace.used_bytes()
+    }
+}

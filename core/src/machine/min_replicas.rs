@@ -1,0 +1,71 @@
+//! `min-replicas-to-write` and `min-replicas-max-lag`: writes are refused while too few nodes follow the leader.
+//!
+//! The leader logs which nodes it cannot reach, so the count is part of the replicated state and every replica refuses the same writes.
+
+use alloc::vec::Vec;
+
+use super::StateMachine;
+use crate::base::error::ReplyError;
+use crate::commands::{CommandSpec, Group, group_of, resolve};
+use crate::entry::{Body, Call, NODE_ITSELF, Request};
+use crate::spec::categories::use_of_data;
+use crate::state::gateways::Gateway;
+
+/// Redis's error for a write that was not applied because of `min-replicas-to-write`.
+pub const NO_REPLICAS: ReplyError =
+    ReplyError::fixed("NOREPLICAS Not enough good replicas to write.");
+const TRANSACTION_ABORTED: ReplyError = ReplyError::fixed(
+    "EXECABORT Transaction discarded because of: NOREPLICAS Not enough good replicas to write.",
+);
+
+/// The number of leading arguments that identify a command and satisfy its arity.
+const LEADING_ARGUMENTS: usize = 16;
+
+/// Whether Redis counts a command as a write. Scripts, messages and subscriptions go through the log, but are not writes.
+pub fn needs_replicas(spec: &CommandSpec) -> bool {
+    let group = group_of(spec.name).unwrap_or(Group::Server);
+    use_of_data(spec.name, group, spec.flags, Some(spec.is_write())) == Some(true)
+}
+
+impl StateMachine {
+    /// The number of nodes besides the leader that it has reached within `min-replicas-max-lag`, as of the last entry. `None` if writes
+    /// need no replicas.
+    #[inline]
+    pub fn good_replicas(&self) -> Option<u64> {
+        let (_, lag_seconds) = self.settings().min_replicas()?;
+        let is_good = |gateway: &&Gateway| {
+            let lag_ms = gateway.away_since.map(|since| self.stamp.time.0.saturating_sub(since.0));
+            lag_ms.is_none_or(|lag_ms| lag_ms <= lag_seconds * 1000)
+        };
+        Some((self.gateways.values().filter(is_good).count() as u64).saturating_sub(1))
+    }
+
+    /// Whether there are fewer good replicas than `min-replicas-to-write` demands.
+    #[inline]
+    pub fn lacks_replicas(&self) -> bool {
+        self.settings().min_replicas().is_some_and(|(count, _)| self.good_replicas() < Some(count))
+    }
+
+    /// Returns the error for a request that writes while replicas are lacking, and notes for its scripts whether they may write.
+    #[inline]
+    pub(crate) fn check_replicas(&mut self, request: &Request<'_>) -> Option<ReplyError> {
+        // An import runs before the node serves, when it cannot have replicas yet.
+        self.keyspace.lacks_replicas = self.lacks_replicas() && request.client != NODE_ITSELF;
+        if self.keyspace.lacks_replicas { refusal(&request.body) } else { None }
+    }
+}
+
+#[cold]
+fn refusal(body: &Body<'_>) -> Option<ReplyError> {
+    let writes = |call: Call<'_>| {
+        let argv: Vec<&[u8]> = call.arguments().take(LEADING_ARGUMENTS).collect();
+        resolve(&argv).is_ok_and(needs_replicas)
+    };
+    match body {
+        Body::Command(call) => writes(*call).then_some(NO_REPLICAS),
+        Body::Transaction(transaction) => {
+            transaction.calls().any(writes).then_some(TRANSACTION_ABORTED)
+        }
+        Body::Unblock { .. } => None,
+    }
+}

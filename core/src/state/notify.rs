@@ -1,0 +1,245 @@
+//! Keyspace notifications: what is published when something happens to a key, in Redis's words and order. Commands say what they have done
+//! (`Txn::notify`, or the name of a change that they hand to `Txn::edit`); `notify-keyspace-events` says which classes of that are heard.
+//! A message of this kind is one like any other: it goes to whoever is subscribed at that point of the log, and is taken back with its
+//! command.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::Keyspace;
+use super::pubsub::Kind;
+use crate::base::cost::{self, FREE_PASSES, VISIT};
+use crate::base::error::Result;
+use crate::base::glob;
+use crate::base::number::int_bytes;
+use crate::commands::{CommandSpec, keys_of};
+
+/// The length of `__keyspace@15__:`, which precedes the key in the channel of a notification.
+const CHANNEL_PREFIX_BYTES: usize = 16;
+
+/// A class of events; its number is the place of its letter in `LETTERS`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Debug)]
+pub(crate) enum Class {
+    Generic,
+    String,
+    List,
+    Set,
+    Hash,
+    Zset,
+    Expired,
+    Evicted,
+    Stream,
+    New = 10,
+    /// A key that was read and is not there. Where this is heard, reads go through the log.
+    Missed = 13,
+}
+
+/// The letters of `notify-keyspace-events`, in the order in which it shows them. Modules (`d`) have no events.
+const LETTERS: &[u8; 14] = b"g$lshzxetdnKEm";
+/// What `A` stands for: the first ten.
+const ALL: u64 = (1 << 10) - 1;
+const KEYSPACE: u64 = 1 << 11;
+const KEYEVENT: u64 = 1 << 12;
+
+/// What `notify-keyspace-events` says.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Classes(u64);
+
+impl Classes {
+    pub(crate) const fn from_bits(bits: u64) -> Self {
+        Self(bits)
+    }
+
+    pub(crate) const fn bits(self) -> u64 {
+        self.0
+    }
+
+    /// Reads letters in any order.
+    pub(crate) fn parse(letters: &[u8]) -> Result<Self, &'static str> {
+        letters.iter().try_fold(Self(0), |classes, letter| {
+            let place = LETTERS.iter().position(|known| known == letter);
+            match place {
+                _ if *letter == b'A' => Ok(Self(classes.0 | ALL)),
+                Some(place) => Ok(Self(classes.0 | 1 << place)),
+                None => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
+            }
+        })
+    }
+
+    /// The letters as Redis shows them, which leaves out that of new keys behind an `A`.
+    pub(crate) fn show(self) -> String {
+        let has_all = self.0 & ALL == ALL;
+        let first = if has_all { 11 } else { 0 };
+        let letters = LETTERS.iter().enumerate().skip(first);
+        let set = letters.filter(|(place, _)| self.0 >> place & 1 == 1);
+        has_all
+            .then_some('A')
+            .into_iter()
+            .chain(set.map(|(_, letter)| char::from(*letter)))
+            .collect()
+    }
+
+    /// Whether anything at all is published.
+    pub(crate) const fn is_on(self) -> bool {
+        self.0 & (KEYSPACE | KEYEVENT) != 0
+    }
+
+    pub(crate) const fn has(self, class: Class) -> bool {
+        self.0 >> class as u64 & 1 == 1 && self.is_on()
+    }
+}
+
+/// The places in argv of the keys that a command looks up to read them; keys that SORT finds by its patterns are not told. Those of OBJECT
+/// are not either, in Redis too.
+fn read_by(spec: &CommandSpec, argv: &[&[u8]]) -> Vec<usize> {
+    let gets = || argv.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"GET"));
+    let (skipped, taken) = match spec.name {
+        name if name.starts_with("OBJECT") => (0, 0),
+        _ if !spec.is_write() => (0, usize::MAX),
+        "SET" if !gets() => (0, 0),
+        "SET" | "GETSET" | "GETDEL" | "GETEX" | "COPY" | "SORT" => (0, 1),
+        name if name.ends_with("STORE") => (1, usize::MAX), // behind the key in which it stores
+        _ => (0, 0),
+    };
+    let keys = if taken == 0 { Vec::new() } else { keys_of(spec, argv).unwrap_or_default() };
+    keys.into_iter().skip(skipped).take(taken).collect()
+}
+
+impl Keyspace {
+    /// A command is about to read keys: tells of those that are not there.
+    #[cold]
+    pub(crate) fn notify_missed(
+        &mut self,
+        db: usize,
+        spec: &CommandSpec,
+        argv: &[&[u8]],
+        now: u64,
+    ) {
+        for key in read_by(spec, argv).into_iter().filter_map(|at| argv.get(at)) {
+            if self.live(db, key, now).is_none() {
+                self.notify(db, Class::Missed, "keymiss", key);
+            }
+        }
+    }
+
+    /// Something has happened to a key.
+    pub(crate) fn notify(&mut self, db: usize, class: Class, event: &str, key: &[u8]) {
+        if self.settings().events().has(class) {
+            self.publish_event(db, event.as_bytes(), key);
+        }
+    }
+
+    /// A value is about to be put at a key. It is new if there is none, or if that is deleted first (`anew`). One that is due and was not
+    /// deleted yet has ended before.
+    #[inline]
+    pub(crate) fn notify_new(&mut self, db: usize, key: &[u8], now: u64, anew: bool) {
+        if self.settings().events().is_on() {
+            self.publish_new(db, key, now, anew);
+        }
+    }
+
+    #[inline(never)]
+    fn publish_new(&mut self, db: usize, key: &[u8], now: u64, anew: bool) {
+        let old = self.find(db, key).map(|place| self.item(place).record);
+        let is_live = old.is_some_and(|old| old.is_live(now));
+        if old.is_some_and(|old| old.expires_at <= now) {
+            self.notify(db, Class::Expired, "expired", key);
+        } else if old.is_some() && !is_live {
+            self.notify(db, Class::Hash, "hexpired", key);
+            self.notify(db, Class::Generic, "del", key);
+        }
+        if anew || !is_live {
+            self.notify(db, Class::New, "new", key);
+        }
+    }
+
+    /// A message went to so many, and all patterns were looked at for that.
+    pub(crate) fn note_published(&self, channel: &[u8], receivers: usize) {
+        self.work.touch(self.matching_work(channel.len(), 0));
+        self.work.visit(receivers);
+    }
+
+    /// The work of matching a channel of `channel_bytes` against all pattern subscriptions except the first `skipped`.
+    fn matching_work(&self, channel_bytes: usize, skipped: usize) -> usize {
+        let patterns = self.pubsub.subscribed(Kind::Pattern).skip(skipped);
+        patterns.map(|(pattern, _)| VISIT + glob::work(pattern, channel_bytes)).sum()
+    }
+
+    /// Checks that `messages` channels of `channel_bytes` can be matched against all pattern subscriptions within the limit on work.
+    pub(crate) fn check_matching_work(&self, messages: usize, channel_bytes: usize) -> Result<()> {
+        let cause = "its messages must be matched against many pattern subscriptions";
+        cost::check_excess(messages, self.matching_work(channel_bytes, FREE_PASSES), cause)
+    }
+
+    /// Checks, before a command runs, that the notifications for its keys stay within the limit on work.
+    #[cold]
+    pub(crate) fn check_notification_work(&self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<()> {
+        let notifies = spec.is_write() || self.settings().hears_misses();
+        if !notifies || self.pubsub.count(Kind::Pattern) <= FREE_PASSES {
+            return Ok(());
+        }
+        let positions = keys_of(spec, argv).unwrap_or_default();
+        let keys = positions.iter().filter_map(|position| argv.get(*position));
+        let Some(average) = keys.map(|key| key.len()).sum::<usize>().checked_div(positions.len())
+        else {
+            return Ok(());
+        };
+        self.check_matching_work(2 * positions.len(), CHANNEL_PREFIX_BYTES + average)
+    }
+
+    /// How many keys one entry can send notifications for within the limit on work.
+    pub(crate) fn notifiable_keys(&self) -> usize {
+        let patterns =
+            if self.settings().events().is_on() { self.pubsub.count(Kind::Pattern) } else { 0 };
+        (cost::EXCESS_MAX / (1 + patterns * cost::SEARCH) as u64) as usize
+    }
+
+    #[cold]
+    fn publish_event(&mut self, db: usize, event: &[u8], key: &[u8]) {
+        let classes = self.settings().events();
+        let db = int_bytes(db as i64);
+        let channel =
+            |space: &[u8], name: &[u8]| -> Vec<u8> { [space, &db, b"__:", name].concat() };
+        let to_key = (KEYSPACE, channel(b"__keyspace@", key), event);
+        let to_event = (KEYEVENT, channel(b"__keyevent@", event), key);
+        for (kind, channel, payload) in [to_key, to_event] {
+            if classes.0 & kind != 0 {
+                let bytes_max = self.notification_bytes_max();
+                let (receivers, changes) = self.pubsub.announce(&channel, payload, bytes_max);
+                self.note_published(&channel, receivers);
+                for change in changes {
+                    self.keep_change(Some(change));
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each class has the bit of its letter.
+    #[test]
+    fn classes_have_their_letters() {
+        for (class, letter) in [
+            (Class::Generic, "g"),
+            (Class::String, "$"),
+            (Class::List, "l"),
+            (Class::Set, "s"),
+            (Class::Hash, "h"),
+            (Class::Zset, "z"),
+            (Class::Expired, "x"),
+            (Class::Evicted, "e"),
+            (Class::New, "n"),
+            (Class::Missed, "m"),
+        ] {
+            let alone = Classes::parse(letter.as_bytes()).expect("it is a letter");
+            assert!(!alone.has(class), "nothing is published without K or E");
+            let heard = Classes::parse(&[letter.as_bytes(), b"E"].concat()).expect("so are these");
+            let shown = heard.show();
+            assert!(heard.has(class) && shown.len() == 2 && shown.contains(letter), "{shown}");
+            assert_eq!(Classes::parse(b"AK").expect("and these").has(class), class < Class::New);
+        }
+    }
+}

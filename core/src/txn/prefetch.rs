@@ -1,0 +1,16 @@
+//! How commands with many keys have them prefetched (`state/local/prefetch.rs`).
+
+use super::View;
+use crate::state::{Intent, PREFETCHED_KEYS_MAX};
+
+impl View<'_> {
+    /// A command has come to `all[position]`, each of which has a key: prefetches the next ones where those before have run out.
+    pub(crate) fn look_ahead<T>(&self, all: &[T], position: usize, key: impl Fn(&T) -> &[u8]) {
+        if position.is_multiple_of(PREFETCHED_KEYS_MAX)
+            && let Some(next @ [_, _, ..]) = all.get(position..)
+        {
+            let intent = if self.is_applying { Intent::Write } else { Intent::Read };
+            self.keyspace.prefetch(intent, next.iter().map(|one| (self.db, key(one))));
+        }
+    }
+}

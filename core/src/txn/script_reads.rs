@@ -1,0 +1,66 @@
+//! Finds out whether a cached script is read-only, and runs scripts that only this node runs.
+
+use alloc::sync::Arc;
+
+use super::{Txn, View, sha_key};
+use crate::base::error::Result;
+use crate::base::reply::Reply;
+use crate::base::stamp::UnixMillis;
+use crate::commands::CommandSpec;
+use crate::script::Script;
+use crate::script::cache::ScriptSha;
+use crate::state::Keyspace;
+
+impl Keyspace {
+    /// Whether the replicated cache has the script with this hex SHA-1.
+    pub(crate) fn has_replicated_script(&self, sha: &[u8]) -> bool {
+        sha_key(sha).is_some_and(|sha| self.scripts.get(&sha).is_some())
+    }
+
+    /// The body of a script in the replicated cache or in this node's own.
+    fn any_script(&self, sha: &ScriptSha) -> Option<&Arc<[u8]>> {
+        self.scripts.get(sha).or_else(|| self.local_scripts.get(sha))
+    }
+}
+
+impl View<'_> {
+    /// Whether `EVALSHA` on this node would find the script with this hex SHA-1, inside a transaction too.
+    pub fn script_exists(&self, sha: &[u8]) -> bool {
+        self.keyspace.has_replicated_script(sha)
+            || !self.keyspace.settings().hears_misses() && self.is_no_writes_script(sha)
+    }
+
+    /// Whether the script with this hex SHA-1 is cached on this node and has the flag `no-writes`.
+    pub(crate) fn is_no_writes_script(&self, sha: &[u8]) -> bool {
+        let body = sha_key(sha).and_then(|sha| self.keyspace.any_script(&sha));
+        body.is_some_and(|body| Script::declares_no_writes(body))
+    }
+}
+
+impl Txn<'_> {
+    /// Runs a script command that other replicas do not run. The script cannot write, and sees the time `clock` as any read does.
+    pub(crate) fn run_locally(
+        mut self,
+        clock: UnixMillis,
+        spec: &CommandSpec,
+        argv: &[&[u8]],
+    ) -> Result<Reply<'static>> {
+        self.local_clock = Some(clock);
+        self.run(spec, argv)
+    }
+
+    /// Whether only this node runs the command, which therefore must not change the replicated state.
+    pub(super) const fn is_local(&self) -> bool {
+        self.local_clock.is_some()
+    }
+
+    /// The body of a cached script that is about to run. `read_only` says that the command itself forbids writes.
+    pub(super) fn use_script(&mut self, sha: &ScriptSha, read_only: bool) -> Option<Arc<[u8]>> {
+        if !self.is_local() {
+            return self.keyspace.use_script(sha);
+        }
+        self.keyspace.local_scripts.mark_used(sha);
+        let body = self.keyspace.any_script(sha)?;
+        (read_only || Script::declares_no_writes(body)).then(|| Arc::clone(body))
+    }
+}

@@ -1,0 +1,277 @@
+//! Trees against vectors.
+
+use alloc::vec;
+
+use super::*;
+use crate::base::rng::Rng;
+use crate::types::Grave;
+
+type Model = Vec<Vec<u8>>;
+
+fn entry(rng: &mut Rng) -> Vec<u8> {
+    let length = match rng.below(40) {
+        0 => 2000 + rng.below(3000),
+        1 => 600,
+        2 => 0,
+        _ => 1 + rng.below(60),
+    };
+    (0..length).map(|_| rng.next() as u8).collect()
+}
+
+/// Counts, heads and sizes are right, and all leaves are at one depth. Answers the depth.
+fn check(node: &Node, is_root: bool) -> usize {
+    match node {
+        Node::Leaf(leaf) => {
+            assert!(leaf.size() <= SEALED_BYTES_MAX || leaf.iter().count() == 1);
+            assert!(leaf.capacity() <= 3 * leaf.size());
+            0
+        }
+        Node::Inner(children) => {
+            assert!((if is_root { 2 } else { 1 }..=CHILDREN_MAX).contains(&children.len()));
+            let depths: Vec<usize> = children
+                .iter()
+                .map(|child| {
+                    let mut count = 0;
+                    child.node.walk(&mut |_| count += 1);
+                    assert!(count == child.count && count > 0);
+                    assert_eq!(child.head, child.node.first_entry().map_or(0, head_of));
+                    check(&child.node, false)
+                })
+                .collect();
+            assert!(depths.iter().all(|depth| *depth == depths[0]));
+            depths[0] + 1
+        }
+    }
+}
+
+fn compare(tree: &Tree, model: &Model) {
+    check(&tree.root, true);
+    assert_eq!(tree.len(), model.len());
+    assert_eq!(tree.bytes(), model.iter().map(Vec::len).sum::<usize>());
+    assert!(tree.iter().eq(model.iter().map(Vec::as_slice)));
+    assert!(tree.iter_back_from(usize::MAX).eq(model.iter().rev().map(Vec::as_slice)));
+}
+
+/// Every change leaves what it leaves in a vector; clones stay as they were.
+#[test]
+fn changes_are_those_of_a_vector() {
+    let mut rng = Rng::seeded(11);
+    for bias in [3, 5, 7] {
+        let (mut tree, mut model) = (Tree::default(), Model::new());
+        let mut kept: Vec<(Tree, Model)> = Vec::new();
+        for round in 0..6000 {
+            let length = model.len() as u64;
+            let end = if rng.below(3) == 0 { rng.below(2) * length } else { rng.below(length + 1) }
+                as usize;
+            match rng.below(10) {
+                0 if rng.below(100) == 0 => {
+                    let to = (end + rng.below(300) as usize).min(model.len());
+                    let mut seen = Model::new();
+                    tree.remove_range(end, to, &mut |entry| seen.push(entry.to_vec()));
+                    assert_eq!(seen, model.drain(end..to).collect::<Model>());
+                }
+                0..3 if end < model.len() => {
+                    let new = entry(&mut rng);
+                    let mut seen = Model::new();
+                    tree.replace(end, &new, &mut |old| seen.push(old.to_vec()));
+                    assert_eq!(seen, model[end..=end]);
+                    model[end] = new;
+                }
+                choice if choice >= bias && end < model.len() => {
+                    assert_eq!(tree.remove(end), model.remove(end));
+                }
+                _ => {
+                    let new = entry(&mut rng);
+                    if bias == 7 {
+                        tree.insert_and_seal(end, &new);
+                    } else {
+                        tree.insert(end, &new);
+                    }
+                    model.insert(end, new);
+                }
+            }
+            if round % 500 == 0 {
+                compare(&tree, &model);
+                kept.push((tree.clone(), model.clone()));
+            }
+            let rank = rng.below(model.len() as u64 + 1) as usize;
+            assert_eq!(tree.get(rank), model.get(rank).map(Vec::as_slice));
+            assert_eq!(tree.iter_from(rank).next(), model.get(rank).map(Vec::as_slice));
+            let last = rank.checked_sub(1).map(|last| &*model[last]);
+            assert_eq!(tree.iter_back_from(rank).next(), last);
+        }
+        kept.iter().for_each(|(tree, model)| compare(tree, model));
+        while !model.is_empty() {
+            let at = rng.below(model.len() as u64) as usize;
+            assert_eq!(tree.remove(at), model.remove(at));
+        }
+        compare(&tree, &model);
+    }
+}
+
+/// A large entry in the middle of the last leaf makes two more, however full the nodes above are.
+#[test]
+fn no_node_has_too_many_children() {
+    let mut tree = Tree::default();
+    for count in 0..600 {
+        tree.insert(count, &[7; 100]);
+        let mut changed = tree.clone();
+        changed.insert(count.saturating_sub(3), &[8; 700]);
+        check(&changed.root, true);
+    }
+}
+
+/// In a tree in order, every bound is found, also where the first bytes of all entries are equal.
+#[test]
+fn bounds_are_found() {
+    let mut rng = Rng::seeded(5);
+    for shared in [0, 8, 20] {
+        let mut tree = Tree::default();
+        let mut model = Model::new();
+        for _ in 0..4000 {
+            let mut key = vec![b'k'; shared];
+            key.extend((0..rng.below(5)).map(|_| rng.below(6) as u8));
+            let (rank, found) = tree.seek(&key);
+            assert_eq!(rank, model.partition_point(|entry| *entry < key));
+            assert_eq!(found, model.get(rank).map(Vec::as_slice));
+            if found == Some(&key) && rng.below(3) > 0 {
+                tree.remove(rank);
+                model.remove(rank);
+            } else {
+                tree.insert(rank, &key);
+                model.insert(rank, key);
+            }
+        }
+        compare(&tree, &model);
+    }
+}
+
+/// A change at the rank that was sought comes to the same place as one that counts, and so does one behind other changes, which have moved
+/// what the search had found.
+#[test]
+fn no_finger_misleads() {
+    let (mut tree, mut model, mut rng) = (Tree::default(), Model::new(), Rng::seeded(8));
+    for round in 0..30_000 {
+        let sought = tree.seek(&entry(&mut rng)).0; // the entries are in no order: it ends anywhere
+        for _ in 0..=rng.below(3) {
+            let rank = sought.saturating_sub(rng.below(4) as usize / 3).min(model.len());
+            let (new, mut seen) = (entry(&mut rng), Model::new());
+            let mut see = |old: &[u8]| seen.push(old.to_vec());
+            let (gone, comes) = match rng.below(40) {
+                choice @ 0..12 => (if choice == 0 { 6 } else { 1 }.min(model.len() - rank), false),
+                12..18 if rank < model.len() => (1, true),
+                _ => (0, true),
+            };
+            match (gone, comes) {
+                (_, false) => tree.remove_range(rank, rank + gone, &mut see),
+                (0, _) => tree.insert(rank, &new),
+                _ => tree.replace(rank, &new, &mut see),
+            }
+            assert!(model.splice(rank..rank + gone, comes.then_some(new)).eq(seen));
+        }
+        if round % 3000 == 0 {
+            compare(&tree, &model);
+        }
+    }
+    assert!(check(&tree.root, true) >= 3);
+    compare(&tree, &model);
+}
+
+fn leaves(node: &Node) -> usize {
+    match node {
+        Node::Leaf(_) => 1,
+        Node::Inner(children) => children.iter().map(|child| leaves(&child.node)).sum(),
+    }
+}
+
+/// What is appended in order leaves full leaves behind, at either end.
+#[test]
+fn leaves_are_full_where_entries_come_in_order() {
+    for at_end in [true, false] {
+        let mut tree = Tree::default();
+        for _ in 0..100_000 {
+            tree.insert(if at_end { tree.len() } else { 0 }, &[7; 16]);
+        }
+        assert!(leaves(&tree.root) <= 100_000 / (LEAF_BYTES_MAX / 17) + 1);
+        let mut sealed = Tree::default();
+        for number in 0..100_000_u32 {
+            let rank = if at_end { sealed.len() } else { 0 };
+            sealed.insert_and_seal(rank, &[&[7; 12][..], &number.to_be_bytes()].concat());
+        }
+        assert!(leaves(&sealed.root) <= 100_000 / (SEALED_BYTES_MAX / 17) * 11 / 10);
+        check(&sealed.root, true);
+        for number in 0..100_000_u32 {
+            let rank = if at_end { 0 } else { sealed.len() - 1 };
+            assert!(sealed.remove(rank).ends_with(&number.to_be_bytes()));
+        }
+    }
+}
+
+/// Jobs of a queue share leaves, though each would fill one elsewhere; and they leave in order.
+#[test]
+fn long_entries_share_leaves_at_the_ends() {
+    let mut tree = Tree::default();
+    (0..=u8::MAX).for_each(|number| tree.insert_and_seal(0, &[number; 1000]));
+    assert_eq!(leaves(&tree.root), 64);
+    for number in 0..=u8::MAX {
+        assert_eq!(tree.remove(tree.len() - 1), [number; 1000]);
+        check(&tree.root, true);
+    }
+}
+
+/// Every stream is a tree, and `maxmemory` does not count room.
+#[test]
+fn a_small_tree_has_little_room() {
+    let mut tree = Tree::default();
+    (0..2).for_each(|rank| tree.insert_and_seal(rank, &[7; 1000]));
+    assert!(matches!(&tree.root, Node::Leaf(leaf) if leaf.capacity() <= leaf.size() * 9 / 8));
+}
+
+/// Few changes and many, in leaves and of the shape: all are taken back, also of a tree that is dropped or lent again meanwhile.
+#[test]
+fn what_was_lent_comes_back_as_it_was() {
+    let (mut rng, journal, mut grave) = (Rng::seeded(2), Journal::default(), Grave::default());
+    let mut tree = Tree::default();
+    for _ in 0..1500 {
+        let mut versions = Vec::new();
+        for _ in 0..=rng.below(3) {
+            let (mut husk, model) =
+                (tree.clone(), tree.iter().map(<[u8]>::to_vec).collect::<Model>());
+            journal.lend(&mut tree, &mut husk);
+            versions.push((husk, model));
+            for _ in 0..[0, 1, 1, 3, 100][rng.below(5) as usize] {
+                let rank = rng.below(tree.len() as u64 + 1) as usize;
+                match rng.below(1000) {
+                    0 => tree = Tree::default(),
+                    1..30 => tree.remove_range(rank, rank + rng.below(9) as usize, &mut |_| {}),
+                    30..200 if rank < tree.len() => drop(tree.remove(rank)),
+                    200..400 if rank < tree.len() => {
+                        tree.replace(rank, &entry(&mut rng), &mut |_| {});
+                    }
+                    _ => tree.insert_and_seal(rank, &entry(&mut rng)),
+                }
+            }
+        }
+        if rng.below(2) == 0 {
+            for (husk, model) in versions.into_iter().rev() {
+                tree = husk;
+                journal.restore([Some(&mut tree), None, None]);
+                compare(&tree, &model);
+            }
+        }
+        journal.commit(&mut grave);
+        grave.step(usize::MAX);
+    }
+}
+
+/// What lending is for: a change within a leaf copies nothing, and leaves nothing to be freed.
+#[test]
+fn a_lent_tree_is_changed_in_place() {
+    let (mut tree, journal, mut grave) = (Tree::default(), Journal::default(), Grave::default());
+    (0..5000).for_each(|rank| tree.insert(rank, b"before"));
+    let (mut husk, address) = (tree.clone(), tree.get(777).map(<[u8]>::as_ptr));
+    journal.lend(&mut tree, &mut husk);
+    tree.replace(777, b"behind", &mut |_| {});
+    journal.commit(&mut grave);
+    assert!(tree.get(777).map(<[u8]>::as_ptr) == address && grave.is_empty());
+}
