@@ -1,6 +1,6 @@
 //! The fuzz target for the bytes that a node reads from a peer before it is authenticated.
 
-use steadfast_replication::formation::{Claim, Member};
+use steadfast_replication::membership::bootstrap::{Claim, Member};
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::transport::auth::{self, Bootstrap, Challenge, Outcome};
 use steadfast_replication::transport::{InitialList, frame};

@@ -9,11 +9,11 @@ use raft::eraftpb;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::machine::DIGEST_VERSION;
 
-use crate::checkpoints::{Checkpoint, ReportKind, StateReport};
-use crate::event::{ClockReading, TimeWord};
+use crate::membership::Roster;
+use crate::node::checkpoints::{Checkpoint, ReportKind, StateReport};
+use crate::node::io::{ClockReading, TimeWord};
+use crate::node::rejoin_state::RejoinWord;
 use crate::ports::Clock;
-use crate::rejoin::RejoinWord;
-use crate::roster::Roster;
 use crate::storage::{LogEntry, Membership, SnapshotMeta};
 
 /// Mirror of `eraftpb::Entry`.
@@ -73,7 +73,7 @@ pub struct ConfChange {
     /// What changes.
     #[prost(message, repeated, tag = "2")]
     pub changes: Vec<ConfChangeSingle>,
-    /// What is new in the roster (`roster::encode_news`).
+    /// What is new in the roster (`membership::encode_news`).
     #[prost(bytes = "bytes", tag = "3")]
     pub context: Bytes,
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry;
-use steadfast_replication::gateway::PROPOSAL_WINDOW_BYTES;
+use steadfast_replication::api::PROPOSAL_WINDOW_BYTES;
 use steadfast_replication::ports::Clock;
 
 use crate::client::{Client, Place, WaitingRead};

@@ -446,7 +446,7 @@ mod tests {
     use steadfast_core::base::stamp::{Stamp, UnixMillis};
     use steadfast_core::entry;
     use steadfast_core::machine::{Outcome, Sink};
-    use steadfast_replication::gateway::Status;
+    use steadfast_replication::api::Status;
     use tokio::io::{DuplexStream, ReadBuf, duplex};
     use tokio::sync::mpsc;
 

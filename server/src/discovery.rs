@@ -3,7 +3,7 @@
 //! reads and writes all the same: whoever follows these answers saves a hop, and whoever does not misses nothing.
 
 use steadfast_core::base::canary::{Canary, is_planted};
-use steadfast_replication::gateway::{KnownMember, Role, Status};
+use steadfast_replication::api::{KnownMember, Role, Status};
 
 use crate::commands::NodeFacts;
 use crate::config::{Announced, Config, address};

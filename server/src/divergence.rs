@@ -9,7 +9,7 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::Flags;
-use steadfast_replication::gateway::StateHealth;
+use steadfast_replication::api::StateHealth;
 use steadfast_replication::ports::Clock;
 
 use crate::commands::Found;

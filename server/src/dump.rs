@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::reply::Reply;
-use steadfast_replication::gateway::{Intake, Reading};
+use steadfast_replication::api::Intake;
 use steadfast_replication::ports::Clock;
+use steadfast_replication::storage::Reading;
 use tokio::sync::mpsc;
 
 use crate::awaiting::Awaited;

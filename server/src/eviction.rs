@@ -10,7 +10,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, By};
 use steadfast_core::state::eviction::{MAKE_ROOM, REMOVED, Victim, words};
-use steadfast_replication::gateway::{Intake, Role};
+use steadfast_replication::api::{Intake, Role};
 use steadfast_replication::ports::Clock;
 
 use crate::shell::Shell;

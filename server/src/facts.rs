@@ -10,7 +10,7 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{By, NODE_ITSELF};
 use steadfast_core::machine::StateMachine;
 use steadfast_core::state::pubsub::Counts;
-use steadfast_replication::gateway::{MembershipChange, Status};
+use steadfast_replication::api::{MembershipChange, Status};
 use steadfast_replication::ports::Clock;
 
 use crate::acl_log::{AclLog, Refusals};

@@ -4,7 +4,7 @@
 
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::error::ReplyError;
-use steadfast_replication::gateway::StateHealth;
+use steadfast_replication::api::StateHealth;
 
 /// A connection from another machine.
 pub(crate) const PROTECTED: ReplyError = ReplyError::fixed(

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use steadfast_core::script::INSTRUCTIONS_PER_SECOND;
-use steadfast_replication::gateway::Intake;
+use steadfast_replication::api::Intake;
 use steadfast_replication::ports::Clock;
 
 use crate::commands::NodeFacts;

@@ -7,7 +7,7 @@ use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::StateMachine;
 use steadfast_core::snapshot::{Restoring, SnapshotError};
-use steadfast_replication::gateway::Intake;
+use steadfast_replication::api::Intake;
 use steadfast_replication::ports::Clock;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;

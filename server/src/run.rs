@@ -5,17 +5,16 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use steadfast_core::entry::Request;
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, Outlet, Status};
 use steadfast_replication::driver::{self, OpenError, Writer};
-use steadfast_replication::gateway::{CHANNEL_MESSAGES_MAX, Outlet, Status};
 use steadfast_replication::ports::{Clock, Disk, Net};
 use steadfast_replication::storage::Workers;
 use tokio::runtime::{Builder, LocalOptions};

@@ -14,11 +14,12 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry;
 use steadfast_core::machine::{ReadOutcome, StateMachine, WatchOutcome};
-use steadfast_replication::gateway::{
-    Checkpoint, Committed, Intake, Outlet, PARCELS_INFLIGHT_BYTES_MAX, Piece, Role, StateHealth,
-    Status, is_checkpoint,
+use steadfast_replication::api::{
+    Committed, Intake, Outlet, PARCELS_INFLIGHT_BYTES_MAX, Role, StateHealth, Status,
 };
+use steadfast_replication::node::checkpoints::{Checkpoint, is_checkpoint};
 use steadfast_replication::ports::Clock;
+use steadfast_replication::storage::Piece;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 

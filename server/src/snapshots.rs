@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_replication::gateway::{Intake, Piece};
+use steadfast_replication::api::Intake;
 use steadfast_replication::ports::Clock;
-use steadfast_replication::storage::PIECES_MAX;
+use steadfast_replication::storage::{PIECES_MAX, Piece};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::yield_now;
 use tokio::time::sleep;

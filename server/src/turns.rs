@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_replication::gateway::PARCEL_BYTES_MAX;
+use steadfast_replication::api::PARCEL_BYTES_MAX;
 use steadfast_replication::ports::Clock;
 use tokio::sync::Notify;
 use tokio::task::yield_now;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use steadfast_replication::gateway::{Intake, MembershipChange};
+use steadfast_replication::api::{Intake, MembershipChange};
 use steadfast_replication::ports::Clock;
 
 use crate::shell::Shell;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::Running;
-use crate::event::{Input, StateReport};
-use crate::gateway::{Outlet, StateHealth};
+use crate::api::{Outlet, StateHealth};
+use crate::node::io::{Input, StateReport};
 use crate::ports::{Clock, Net};
 use crate::storage::SnapshotMeta;
 use crate::wire::{PeerFrame, StateDigest};

@@ -6,13 +6,13 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::{ReplicationConfig, Running};
-use crate::electorate::Electorate;
-use crate::event::Input;
-use crate::formation::{Claim, Exclusion, Heard, Member};
-use crate::gateway::{KnownMember, MembershipChange};
+use crate::api::{KnownMember, MembershipChange};
+use crate::membership::bootstrap::{Claim, Exclusion, Heard, Member};
+use crate::membership::voters::Electorate;
+use crate::membership::{Goal, Listed, Roster};
 use crate::node::Change;
+use crate::node::io::Input;
 use crate::ports::{Clock, Net};
-use crate::roster::{Goal, Listed, Roster};
 use crate::secret::{ClusterSecret, HOW_TO_PROVIDE};
 use crate::storage::{Barred, Damage, LogRequest, Rejoin};
 

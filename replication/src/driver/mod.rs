@@ -4,14 +4,14 @@
 //!
 //! Contract: figures in `Status` are published before any message that relies on them; nothing here waits for the event loop.
 
+mod bootstrap;
+mod commit_latency;
 mod divergence;
-mod forming;
-mod holders;
-mod log_link;
+mod match_index;
 mod members;
 mod open;
 mod outbound;
-mod underway;
+mod wal_queue;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,18 +25,18 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 
 pub use open::{OpenError, Opened, Writer, open};
 
-use log_link::LogLink;
+use commit_latency::Underway;
 use members::Standing;
 use outbound::Outbound;
-use underway::Underway;
+use wal_queue::LogLink;
 
-use crate::durations::Durations;
-use crate::event::{Input, Output};
-use crate::formation::{Member, Record};
-use crate::gateway::{Intake, Outlet, PARCEL_BYTES_MAX, Role, Status};
+use crate::api::{Intake, Outlet, PARCEL_BYTES_MAX, Role, Status};
+use crate::histogram::Durations;
+use crate::membership::Roster;
+use crate::membership::bootstrap::{Member, Record};
+use crate::node::io::{Input, Output};
 use crate::node::{Node, NodeConfig, NodeStart};
 use crate::ports::{Clock, Net};
-use crate::roster::Roster;
 use crate::secret::{ClusterSecret, Random};
 use crate::storage::{
     Entries, LogConfig, LogDone, LogRequest, NodeMeta, PIECES_MAX, Piece, Reading, Rejoin,

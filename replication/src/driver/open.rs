@@ -6,16 +6,16 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 
-use super::log_link::LOG_MESSAGES_MAX;
+use super::wal_queue::LOG_MESSAGES_MAX;
 use super::{Driver, ReplicationConfig};
-use crate::electorate::Electorate;
-use crate::event::Known;
-use crate::formation::{Member, Record, removed};
+use crate::membership::bootstrap::{Member, Record, removed};
+use crate::membership::voters::Electorate;
+use crate::membership::{Goal, Roster};
+use crate::node::dedup::{Sessions, stamp_of};
+use crate::node::io::Known;
 use crate::node::{NodeStart, Replayed};
 use crate::ports::Disk;
-use crate::roster::{Goal, Roster};
 use crate::secret::{ClusterSecret, Random};
-use crate::session::{Sessions, stamp_of};
 use crate::storage::{
     self, Barred, Copies, Damage, Entries, HardState, LogDone, LogEntry, LogRequest, LogStore,
     Membership, NodeMeta, Recovered, Rejoin, SnapshotMeta, StoreError, WorkerLink, Workers,
@@ -366,7 +366,7 @@ impl<D: Disk> Writer<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::roster::Listed;
+    use crate::membership::Listed;
 
     fn meta(voters: &[u64], outgoing: &[u64]) -> NodeMeta {
         let (voters, outgoing) = (voters.to_vec(), outgoing.to_vec());

@@ -4,9 +4,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
 
-use crate::gateway::{Committed, Outlet};
+use crate::api::{Committed, Outlet};
 use crate::storage::Entries;
 
 /// See the file's head.

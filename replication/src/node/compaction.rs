@@ -6,9 +6,8 @@ use raft::{SnapshotStatus, StateRole, Storage as _};
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::{Node, NodeConfig, repair};
-use crate::event::Output;
-use crate::milestones;
+use super::io::Output;
+use super::{Node, NodeConfig, marks, repair};
 use crate::storage::SnapshotMeta;
 use crate::wire::RaftMessage;
 
@@ -171,6 +170,6 @@ impl Node {
         store.set_snapshot(meta);
         store.compact(compact_to);
         self.log_bytes = self.log_bytes.saturating_sub(self.log_bytes_covered);
-        milestones::compacted(&self.raw.raft, compact_to);
+        marks::compacted(&self.raw.raft, compact_to);
     }
 }

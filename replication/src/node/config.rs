@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use steadfast_core::state::settings::Settings;
 
-use crate::checkpoints::Checkpoint;
-use crate::event::Known;
+use super::checkpoints::Checkpoint;
+use super::io::Known;
 use crate::storage::{HardState, LogEntry, Membership, SnapshotMeta};
 
 /// Settings of a node.

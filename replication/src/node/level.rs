@@ -6,7 +6,7 @@ use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::entry;
 
 use super::Node;
-use crate::session::Sessions;
+use super::dedup::Sessions;
 
 impl Node {
     /// The semantics level that the log has come to, as far as it is known to be committed; none before a restored state has told it.

@@ -13,9 +13,9 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
+use super::io::Output;
 use super::ready::is_change;
-use crate::event::Output;
-use crate::roster::{self, Goal, Listed, Roster};
+use crate::membership::{self, Goal, Listed, Roster};
 use crate::storage::Membership;
 use crate::wire::{ConfChange, ConfChangeSingle};
 
@@ -327,7 +327,7 @@ impl Node {
             0 | 1 => ConfChangeTransition::Auto,
             _ => ConfChangeTransition::Explicit,
         };
-        let context = if news.is_empty() { Vec::new() } else { roster::encode_news(news) };
+        let context = if news.is_empty() { Vec::new() } else { membership::encode_news(news) };
         let single =
             |(kind, id): &Single| ConfChangeSingle { change_type: *kind as i32, node_id: *id };
         let change = ConfChange {
@@ -370,7 +370,7 @@ impl Node {
             )
         };
         let change = ConfChange::from_bytes(entry.data.clone()).ok_or_else(broken)?;
-        let news = roster::decode_news(&change.context).ok_or_else(broken)?;
+        let news = membership::decode_news(&change.context).ok_or_else(broken)?;
         let change = change.to_raft().ok_or_else(broken)?;
         let mut conf = self.raw.apply_conf_change(&change);
         if is_planted(Canary::JointSkipped)

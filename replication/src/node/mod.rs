@@ -1,24 +1,35 @@
 //! The sans-IO node around `raft`: inputs are stepped in, outputs are polled out; no clock, no thread, no await, and no randomness but
 //! the seed it was given. The driver's duties, in this order, are the order of the outputs: persist and send may run side by side, but
 //! nothing that this node promises (an answer to an append, a vote) is put out before the `Persisted` that covers it. Tests:
-//! `tests/cluster.rs` drives three nodes over a seeded, broken network. `agreement` compares the replicas' states, `compaction` holds
-//! what concerns own snapshots, `holding` how much of the log is in memory, `level` what entries mean, `membership` who is a member,
+//! `tests/cluster.rs` drives three nodes over a seeded, broken network. `digest_check` compares the replicas' states, `compaction` holds
+//! what concerns own snapshots, `raft_log` how much of the log is in memory, `level` what entries mean, `membership` who is a member,
 //! `reads` read indexes and the lease, `ready` what raft puts out, `rejoin` how a node gets a lost log back, `repair` how it replaces a
-//! diverged state, `silence` which gateways are given up, `time` log time and wall time, `transfer` leadership transfer.
+//! diverged state, `liveness` which gateways are given up, `time` log time and wall time, `transfer` leadership transfer.
 
-mod agreement;
+pub mod checkpoints;
 mod compaction;
 mod config;
-mod holding;
+pub(crate) mod dedup;
+mod digest_check;
+pub mod io;
+mod lease;
 mod level;
+mod liveness;
+mod log_clock;
+mod logging;
+mod marks;
 mod membership;
+mod outbox;
+mod raft_log;
+mod read_rounds;
 mod reads;
 mod ready;
 mod rejoin;
+pub(crate) mod rejoin_state;
 mod repair;
-mod silence;
 mod time;
 mod transfer;
+mod wall_clocks;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -34,22 +45,21 @@ use steadfast_core::entry::{self, Op, Part};
 pub use config::{NodeConfig, NodeStart, Replayed};
 pub use membership::Change;
 
+use checkpoints::Checkpoints;
+use dedup::Sessions;
+use io::{Input, Output, TimeWord};
+use lease::{Abstention, Lease};
+use log_clock::LogClock;
 use membership::Changes;
+use outbox::Outbox;
+use raft_log::LogView;
+use read_rounds::ReadRound;
+use rejoin_state::Rejoining;
+use wall_clocks::WallClocks;
 
-use crate::checkpoints::Checkpoints;
-use crate::event::{Input, Output, TimeWord};
-use crate::gateway::{PARCEL_BYTES_MAX, Role};
-use crate::lease::{Abstention, Lease};
-use crate::log_clock::LogClock;
-use crate::log_view::LogView;
-use crate::milestones;
-use crate::outbox::Outbox;
-use crate::read::ReadRound;
-use crate::rejoin::Rejoining;
-use crate::roster::Roster;
-use crate::session::Sessions;
+use crate::api::{PARCEL_BYTES_MAX, Role};
+use crate::membership::Roster;
 use crate::storage::SnapshotMeta;
-use crate::wall_clocks::WallClocks;
 use crate::wire::RaftMessage;
 
 /// Largest entry that the leader forms of several parcels, and largest raft message of several entries.
@@ -165,7 +175,7 @@ impl Node {
         let view = LogView::new(hard_state, membership, snapshot, replayed, entries);
         let raft_config = raft_config(&config, base.0);
         let log_bytes = view.bytes() + replayed_bytes;
-        let raw = RawNode::new(&raft_config, view, &crate::log_bridge::logger());
+        let raw = RawNode::new(&raft_config, view, &logging::logger());
         let raw = raw.map_err(|error| {
             format!("raft can't start from this log: {error}. Nothing was changed.")
         })?;
@@ -390,7 +400,7 @@ impl Node {
         if self.draw_timeout(now) {
             let before = self.raw.raft.state;
             self.raw.tick();
-            milestones::ticked(before, &self.raw.raft);
+            marks::ticked(before, &self.raw.raft);
             self.beat(now);
         }
         self.transfer_if_disk_fails();
@@ -472,12 +482,12 @@ impl Node {
             _ => {}
         }
         let before = self.raw.raft.state;
-        milestones::hears(&message, before);
+        marks::hears(&message, before);
         // An error means that the message does not fit this node's state (a removed peer, say): it is dropped.
         if let Err(error) = self.raw.step(message) {
             tracing::debug!("a message was dropped: {error}");
         }
-        milestones::heard(before, &self.raw.raft);
+        marks::heard(before, &self.raw.raft);
         if is_planted(Canary::OldTermCounted) {
             self.commit_what_lies_on_a_quorum();
         }
@@ -678,7 +688,7 @@ impl Node {
         let tail = stored.take_while(|entry| entry.index < first_unstable).chain(unstable);
         tail.filter(|entry| entry.index > self.handed_out).for_each(|e| sessions.follow(&e.data));
         self.begin_leading_time(now, wall_us, &mut sessions);
-        milestones::leads(&self.raw.raft);
+        marks::leads(&self.raw.raft);
         let bootstrapped = sessions.bootstrapped();
         self.admitted = Some(sessions);
         if !bootstrapped {

@@ -9,7 +9,7 @@ use raft::eraftpb::{Message, MessageType};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
-use crate::event::Output;
+use super::io::Output;
 
 impl Node {
     /// A leader's heartbeat, when it is time for one.

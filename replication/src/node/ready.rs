@@ -7,10 +7,10 @@ use raft::StateRole;
 use raft::eraftpb::{self, MessageType};
 use steadfast_core::base::canary::{Canary, is_planted};
 
+use super::dedup::stamp_of;
+use super::io::Output;
 use super::{Node, Unpersisted};
-use crate::event::Output;
-use crate::gateway::Committed;
-use crate::session::stamp_of;
+use crate::api::Committed;
 use crate::storage::HardState;
 use crate::wire::{self, RaftMessage};
 

@@ -1,4 +1,4 @@
-//! A node that has lost its log, and its peers towards it (`crate::rejoin`).
+//! A node that has lost its log, and its peers towards it (`crate::node::rejoin_state`).
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,10 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
-use crate::electorate::Electorate;
-use crate::event::Output;
-use crate::gateway::Role;
-use crate::rejoin::{RejoinWord, Rejoining, Step};
+use super::io::Output;
+use super::rejoin_state::{RejoinWord, Rejoining, Step};
+use crate::api::Role;
+use crate::membership::voters::Electorate;
 
 /// Ticks between two questions, and those after which one that asks no more is taken to have all: some may get lost.
 const ASK_TICKS: u64 = 4;

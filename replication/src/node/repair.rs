@@ -12,10 +12,10 @@ use raft::eraftpb::MessageType;
 use raft::{ProgressState, Storage as _};
 use steadfast_core::base::coverage::{self, Mark};
 
+use super::checkpoints::{Checkpoint, ReportKind};
+use super::io::Output;
 use super::{COMMITTED_BYTES_MAX, Node, ready};
-use crate::checkpoints::{Checkpoint, ReportKind};
-use crate::event::Output;
-use crate::gateway::{Committed, Role};
+use crate::api::{Committed, Role};
 use crate::storage::{LogEntry, SnapshotMeta};
 use crate::wire::{self, RaftMessage};
 

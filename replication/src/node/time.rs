@@ -6,10 +6,10 @@ use std::time::Duration;
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::stamp::WallOffset;
 
+use super::dedup::{Sessions, stamp_of};
+use super::log_clock::LogClock;
+use super::wall_clocks::OwnClock;
 use super::{Node, NodeStart};
-use crate::log_clock::LogClock;
-use crate::session::{Sessions, stamp_of};
-use crate::wall_clocks::OwnClock;
 
 impl Node {
     /// Log time as far as this node can tell, in microseconds.

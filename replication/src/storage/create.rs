@@ -5,15 +5,15 @@
 
 use std::io;
 
-use super::segment::AppendError;
+use super::wal::segment::AppendError;
 use super::{
-    Doing, HardState, LogConfig, LogStore, Membership, NodeMeta, SnapshotMeta, StoreError, open,
-    origin, snapshot,
+    Doing, HardState, LogConfig, LogStore, Membership, NodeMeta, SnapshotMeta, StoreError, backup,
+    open, snapshot,
 };
-use crate::electorate::Electorate;
-use crate::formation::Record;
+use crate::membership::Roster;
+use crate::membership::bootstrap::Record;
+use crate::membership::voters::Electorate;
 use crate::ports::{Disk, File};
-use crate::roster::Roster;
 
 /// The id of the new node: the default, so that it starts without flags.
 const NODE_ID: u64 = 1;
@@ -61,7 +61,7 @@ pub async fn create<D: Disk>(
     store.sync().await?;
     store.create_end_file().await?;
     store.opened_at = store.group;
-    origin::mark(&*store.disk, storage_id).await?;
+    backup::mark(&*store.disk, storage_id).await?;
     store.save_meta(meta).await
 }
 

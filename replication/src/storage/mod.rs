@@ -2,7 +2,7 @@
 //!
 //! Contract: what `write_loop` has reported is durable by the chosen mode; what was durable is found by `open`, or `open`
 //! refuses with file and offset. Damage is never taken for the end of the log. An fsync error is final: the node stops.
-//! The file formats stand in `record`, `snapshot` and `meta`, and in docs/decisions/2026-11-22-log-format.md.
+//! The file formats stand in `wal::record`, `snapshot` and `dir::meta`, and in docs/decisions/2026-11-22-log-format.md.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,49 +12,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_core::base::coverage::{self, Mark};
 
-use crate::roster::Roster;
+use crate::membership::Roster;
 
-mod arrival;
-mod belongings;
-mod copied;
+mod backup;
+mod check;
 mod create;
-mod examine;
-mod files;
-mod log_end;
+mod dir;
 pub mod memory;
-mod meta;
-mod needless;
-mod origin;
-mod own_files;
-mod record;
 mod recovery;
-mod reserve;
 mod salvage;
 mod scrub;
-mod segment;
-mod set_aside;
 mod snapshot;
-mod span;
-mod spare;
-mod syncer;
-mod syncing;
-mod unused;
-mod worker;
-mod writer;
+mod wal;
 
-pub use arrival::{Arrival, Part, Verdict};
+pub use backup::{Origin, origin};
+pub use check::{Examined, examine, recovered};
 pub use create::create;
-pub use examine::{Examined, examine, recovered};
-pub use log_end::{LogEnd, recorded_end};
-pub use meta::{Barred, NodeMeta, Rejoin};
-pub use origin::{Origin, origin};
+pub use dir::meta::{Barred, NodeMeta, Rejoin};
 pub use recovery::{Recovered, example, identity, open, recover_from_bytes};
 pub use salvage::{Position, Salvage};
-pub use segment::LogStore;
-pub use span::{Entries, EntryRange, Span};
-pub use syncer::Syncer;
-pub use worker::{PIECES_MAX, Piece, Reading, SnapshotWorker, WorkerLink, Workers};
-pub use writer::{LogDone, LogRequest, write_loop};
+pub use snapshot::receive::{Arrival, Part, Verdict};
+pub use snapshot::worker::{PIECES_MAX, Piece, Reading, SnapshotWorker, WorkerLink, Workers};
+pub use wal::log_end::{LogEnd, recorded_end};
+pub use wal::reader::{Entries, EntryRange, Span};
+pub use wal::segment::LogStore;
+pub use wal::syncer::Syncer;
+pub use wal::writer::{LogDone, LogRequest, write_loop};
 
 /// One log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]

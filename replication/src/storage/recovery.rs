@@ -16,23 +16,20 @@ use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::belongings::{self, Belongings};
-use super::files::{read_exactly, read_front, remove_if_there};
-use super::log_end::{self, LogEnd};
+use super::backup::file_set::{self, Belongings};
+use super::backup::isolation::OwnFiles;
+use super::backup::{self, Origin, partial_log};
+use super::dir::meta::{NodeMeta, Rejoin};
+use super::dir::quarantine::{is_aside, set_aside};
+use super::dir::{read_exactly, read_front, remove_if_there, reserve, unused};
 use super::memory::MemoryDisk;
-use super::meta::{NodeMeta, Rejoin};
-use super::origin::{self, Origin};
-use super::own_files::OwnFiles;
-use super::record::{
+use super::wal::log_end::{self, LogEnd};
+use super::wal::reader::{EntryFacts, Span, SpanReader, Waymark};
+use super::wal::record::{
     ALIGNMENT, HEADER_BYTES, Place, Prologue, SegmentHeader, decode_head, next_group,
 };
-use super::segment::{Active, LogStore, SPARE, SegmentFacts, segment_name, segment_of};
-use super::set_aside::{is_aside, set_aside};
-use super::span::{EntryFacts, Span, SpanReader, Waymark};
-use super::{
-    Damage, Doing, HardState, LogConfig, LogEntry, SnapshotMeta, StoreError, copied, reserve,
-    snapshot, unused,
-};
+use super::wal::segment::{Active, LogStore, SPARE, SegmentFacts, segment_name, segment_of};
+use super::{Damage, Doing, HardState, LogConfig, LogEntry, SnapshotMeta, StoreError, snapshot};
 use crate::ports::{Disk, File};
 
 /// Written again at once, of what nothing says was durable.
@@ -111,9 +108,9 @@ fn origin_of(
     meta: &NodeMeta,
     names: &[String],
 ) -> Result<Origin, StoreError> {
-    let origin = origin::look(disk, Some(meta.storage_id), names)?;
-    origin::check(disk, origin, config.copies)?;
-    belongings::check_whole(disk, names, origin)?;
+    let origin = backup::look(disk, Some(meta.storage_id), names)?;
+    backup::check(disk, origin, config.copies)?;
+    file_set::check_whole(disk, names, origin)?;
     Ok(origin)
 }
 
@@ -154,7 +151,7 @@ fn read_directory(
     let origin = origin_of(disk, config, meta, names)?;
     let is_copy = origin == Origin::Copy;
     let Belongings { own: names, replaced } = if is_copy {
-        belongings::tell_apart(disk, meta.storage_id, names)?
+        file_set::tell_apart(disk, meta.storage_id, names)?
     } else {
         Belongings { own: names.to_vec(), replaced: Vec::new() }
     };
@@ -163,7 +160,7 @@ fn read_directory(
         choose_snapshot(disk, meta, &names, &scans, config.holds_state, &mut recovered.notes)?;
     let index = snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
     let term = snapshot.as_ref().map_or(0, |(meta, _)| meta.term);
-    let mut scan = copied::latest(scans, (index, term));
+    let mut scan = partial_log::latest(scans, (index, term));
     let reached = index.max(scan.reach);
     if let Some(beyond) = indexes(&names).find(|index| is_copy && *index > reached) {
         let why = format!("it can't be used, and without it the copy ends at entry {reached}");
@@ -177,7 +174,7 @@ fn read_directory(
     }
     // What a copy holds of a later moment says nothing of where its log was read to.
     for head in &mut kept {
-        if belongings::is_adopted(disk, &snapshot::name(head.meta.index), head.birth)? {
+        if file_set::is_adopted(disk, &snapshot::name(head.meta.index), head.birth)? {
             head.group = head.group.min(scan.group);
         }
     }
@@ -200,7 +197,7 @@ fn read_directory(
     if is_copy {
         recovered
             .notes
-            .push(copied::told(entries.last().map_or(index, |last| last.index), &replaced));
+            .push(partial_log::told(entries.last().map_or(index, |last| last.index), &replaced));
     }
     let new_base = new_base.then_some((index, term));
     Ok(Found { recovered, scan, replaced, kept, new_base, unsure_from, origin })
@@ -229,7 +226,7 @@ async fn settle<D: Disk>(
         name.as_bytes().ends_with(b".part")
             || *name == SPARE
             || has_all && is_aside(name)
-            || belongings::is_replaced(name)
+            || file_set::is_replaced(name)
     };
     let leftovers = names.iter().filter(leftover).cloned();
     if names.iter().any(|name| name.as_bytes().ends_with(b".part")) {
@@ -241,7 +238,7 @@ async fn settle<D: Disk>(
     for name in leftovers.chain(scan.stale.iter().map(|segment| segment_name(*segment))) {
         remove_if_there(&*store.disk, &name)?;
     }
-    belongings::put_aside(&*store.disk, &replaced)?;
+    file_set::put_aside(&*store.disk, &replaced)?;
     if scan.erase {
         erase_behind(&store, scan.end).await?;
         scan.clean = true;
@@ -251,14 +248,14 @@ async fn settle<D: Disk>(
     if origin != Origin::Original {
         let is_copy = origin == Origin::Copy;
         let mark = async || {
-            let adopted = if is_copy { Some(belongings::adopt(&*store.disk).await?) } else { None };
+            let adopted = if is_copy { Some(file_set::adopt(&*store.disk).await?) } else { None };
             if is_copy {
                 store.meta.save(&*store.disk, store.opened_at).await?;
             }
-            origin::mark(&*store.disk, store.meta.storage_id).await.map(|()| adopted)
+            backup::mark(&*store.disk, store.meta.storage_id).await.map(|()| adopted)
         };
         if let Some(newest) = reserve::spend(&*store.disk, mark).await? {
-            belongings::forget_earlier(&*store.disk, names, &newest)?;
+            file_set::forget_earlier(&*store.disk, names, &newest)?;
         }
     }
     Ok((store, recovered))
@@ -482,7 +479,7 @@ pub(super) fn judge_tail(
     if scan.clean || scan.erase {
         return Ok(());
     }
-    let is_odd = is_copy && !copied::is_gap(&rest, scan.end as usize, place);
+    let is_odd = is_copy && !partial_log::is_gap(&rest, scan.end as usize, place);
     scan.odd_at = is_odd.then_some(scan.end);
     let missing = scan.group.saturating_add(1);
     let name = disk.describe(&segment_name(place.segment));
@@ -692,7 +689,7 @@ pub fn example(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::record::SECTOR_BYTES;
+    use crate::storage::wal::record::SECTOR_BYTES;
     use crate::storage::{Membership, example};
 
     /// The files of a log of thirty entries in small segments, with a snapshot of entry 20 beside it.

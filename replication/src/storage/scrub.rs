@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::files::{read_exactly_at, read_from};
-use super::record::{
+use super::dir::{read_exactly_at, read_from};
+use super::wal::record::{
     ALIGNMENT, HEADER_BYTES, Place, RECORD_HEAD_BYTES, SECTOR_BYTES, SegmentHeader, decode_head,
 };
-use super::segment::segment_name;
+use super::wal::segment::segment_name;
 use super::{NodeMeta, StoreError, snapshot};
 use crate::ports::{Disk, File};
 
@@ -52,7 +52,7 @@ impl Part {
         match self {
             Self::Segment(segment, ..) => segment_name(segment),
             Self::Snapshot(index) => snapshot::name(index),
-            Self::Identity => super::meta::NAME.to_owned(),
+            Self::Identity => super::dir::meta::NAME.to_owned(),
         }
     }
 }

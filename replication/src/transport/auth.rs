@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::frame::{self, GREETING_BYTES_MAX, invalid, within};
 use super::initial_list::InitialList;
-use crate::formation::Claim;
+use crate::membership::bootstrap::Claim;
 use crate::secret::{ClusterSecret, VALUES_MAX};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,8 +6,8 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::InitialList;
-use crate::formation::{Exclusion, Heard, Member, Record, removed};
-use crate::roster::Roster;
+use crate::membership::Roster;
+use crate::membership::bootstrap::{Exclusion, Heard, Member, Record, removed};
 
 /// Version of frames and messages.
 pub const PROTOCOL: u32 = 9;
@@ -393,9 +393,9 @@ mod tests {
     fn removals_concern_the_own_cluster() {
         let record = Record::alone(1, 1);
         let mut one = identity(1, Some(record.clone()));
-        let two = crate::roster::Listed { storage_id: 2, ..Default::default() };
+        let two = crate::membership::Listed { storage_id: 2, ..Default::default() };
         let (host, port) = ("one".to_owned(), 7);
-        let own = crate::roster::Listed { storage_id: 1, host, port, ..Default::default() };
+        let own = crate::membership::Listed { storage_id: 1, host, port, ..Default::default() };
         let news = vec![(1, own), (2, two)];
         one.roster = one.roster.after(5, news, &[1, 2]).after(9, Vec::new(), &[1]);
         one.voters = vec![1];

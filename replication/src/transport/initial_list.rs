@@ -3,8 +3,8 @@
 use std::fmt;
 
 use super::handshake::Place;
-use crate::formation::{Claim, Member};
-use crate::roster::HOST_BYTES_MAX;
+use crate::membership::HOST_BYTES_MAX;
+use crate::membership::bootstrap::{Claim, Member};
 
 /// A message shows no more members of a list than this.
 const SHOWN_MAX: usize = 32;

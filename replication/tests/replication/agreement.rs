@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use steadfast_replication::api::StateHealth::{self, Disputed, Diverged, Healthy};
+use steadfast_replication::api::{Intake, MembershipChange};
 use steadfast_replication::driver::ReplicationConfig;
-use steadfast_replication::gateway::StateHealth::{self, Disputed, Diverged, Healthy};
-use steadfast_replication::gateway::{Checkpoint, Goal, Intake, MembershipChange};
+use steadfast_replication::membership::Goal;
+use steadfast_replication::node::checkpoints::Checkpoint;
 use steadfast_replication::storage;
 use steadfast_replication::storage::memory::MemoryDisk;
 use tokio::time::sleep;

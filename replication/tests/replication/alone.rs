@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use steadfast_core::entry::{self, Part};
-use steadfast_replication::event::{Input, Output};
-use steadfast_replication::gateway::Goal;
+use steadfast_replication::membership::{Goal, Listed};
+use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{Change, Node, NodeConfig, NodeStart};
-use steadfast_replication::roster::Listed;
 use steadfast_replication::storage::{HardState, Membership, SnapshotMeta};
 
 use crate::world::{node_config, turn};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_replication::driver::ReplicationConfig;
-use steadfast_replication::gateway::Goal;
+use steadfast_replication::membership::Goal;
 use steadfast_replication::ports::Net as _;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::memory::{Failure, MemoryDisk};

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use steadfast_core::entry::{self, Op};
-use steadfast_replication::event::{Input, Output};
-use steadfast_replication::gateway::Role;
+use steadfast_replication::api::Role;
+use steadfast_replication::membership::Listed;
+use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{Change, Node, NodeConfig, NodeStart};
-use steadfast_replication::roster::Listed;
 use steadfast_replication::storage::{HardState, Membership};
 use steadfast_replication::wire::RaftMessage;
 

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use raft::eraftpb::MessageType;
-
+use steadfast_replication::api::{Intake, MembershipChange};
 use steadfast_replication::driver::ReplicationConfig;
-use steadfast_replication::event::{Input, Output};
-use steadfast_replication::formation::Member;
-use steadfast_replication::gateway::{Goal, Intake, MembershipChange};
+use steadfast_replication::membership::bootstrap::Member;
+use steadfast_replication::membership::{Goal, Listed, Roster};
+use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{Change, Node, NodeStart};
 use steadfast_replication::ports::Disk as _;
-use steadfast_replication::roster::{Listed, Roster};
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{self, HardState, Membership};
 use steadfast_replication::wire::RaftMessage;

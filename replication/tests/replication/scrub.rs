@@ -57,7 +57,7 @@ enum Place {
 
 async fn snapshot(node: &mut Running) {
     let before = node.status.snapshot_index();
-    node.send(steadfast_replication::gateway::Intake::Save);
+    node.send(steadfast_replication::api::Intake::Save);
     wait_for("it has a snapshot", || node.status.snapshot_index() > before).await;
 }
 

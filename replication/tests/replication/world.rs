@@ -17,17 +17,16 @@ use bytes::Bytes;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Op, Part};
 use steadfast_core::state::settings::Settings;
+use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, Committed, Intake, Outlet, Role, Status};
 use steadfast_replication::driver::{self, OpenError, ReplicationConfig};
-use steadfast_replication::event::{Input, Output};
-use steadfast_replication::formation::Member;
-use steadfast_replication::gateway::{
-    CHANNEL_MESSAGES_MAX, Checkpoint, Committed, Intake, Outlet, Piece, Role, Status, is_checkpoint,
-};
+use steadfast_replication::membership::bootstrap::Member;
+use steadfast_replication::node::checkpoints::{Checkpoint, is_checkpoint};
+use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{Node, NodeConfig};
 use steadfast_replication::ports::{Clock, Net};
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::memory::MemoryDisk;
-use steadfast_replication::storage::{Copies, Damage, Fsync, LogConfig};
+use steadfast_replication::storage::{Copies, Damage, Fsync, LogConfig, Piece};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};

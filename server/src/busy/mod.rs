@@ -13,7 +13,7 @@ use std::time::Duration;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::monitor::{RunningScript, ScriptMonitor};
 use steadfast_core::script::{ScriptEngine, Surroundings};
-use steadfast_replication::gateway::Status;
+use steadfast_replication::api::Status;
 use steadfast_replication::ports::Clock;
 
 pub(crate) use responder::Responder;

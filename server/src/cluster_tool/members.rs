@@ -4,7 +4,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use steadfast_replication::formation::Member;
+use steadfast_replication::membership::bootstrap::Member;
 
 use super::look::{self, Leader, Report};
 use crate::cli::{ClusterAction, ClusterArgs};

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
-use steadfast_replication::formation::DISK_IS_LOST;
+use steadfast_replication::membership::bootstrap::DISK_IS_LOST;
 
 use super::look::{self, NO_REPORT, Report, Seen};
 use crate::cli::ClusterArgs;

@@ -31,7 +31,7 @@ use steadfast_core::commands::{
 use steadfast_core::machine::StateMachine;
 use steadfast_core::spec::key_flags::{KeyFlags, keys_with_flags};
 use steadfast_core::state::pubsub::Counts;
-use steadfast_replication::gateway::{MembershipChange, Status};
+use steadfast_replication::api::{MembershipChange, Status};
 
 pub(crate) use about::docs as command_docs;
 pub(crate) use clients::killed_user;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use steadfast_replication::gateway::{KnownMember, Role, StateHealth};
+use steadfast_replication::api::{KnownMember, Role, StateHealth};
 
 use super::{Asked, Fields, REDIS_VERSION, Value};
 use crate::config::address;

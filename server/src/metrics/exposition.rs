@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use steadfast_replication::durations::{BOUNDS_US, Durations};
+use steadfast_replication::histogram::{BOUNDS_US, Durations};
 
 /// What a metric is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ mod port;
 
 use std::sync::Arc;
 
-use steadfast_replication::gateway::{StateHealth, Status};
+use steadfast_replication::api::{StateHealth, Status};
 use steadfast_replication::ports::Clock;
 use tokio::sync::{mpsc, oneshot};
 

@@ -2,7 +2,7 @@
 //! publishes, also while the event loop is busy.
 
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_replication::gateway::{Role, StateHealth, Status};
+use steadfast_replication::api::{Role, StateHealth, Status};
 use steadfast_replication::ports::Clock;
 
 use super::Report;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::StateMachine;
-use steadfast_replication::gateway::Intake;
+use steadfast_replication::api::Intake;
 use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::LogConfig;
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
 use steadfast_core::state::settings::Settings;
-use steadfast_replication::formation::Record;
+use steadfast_replication::membership::bootstrap::Record;
 use steadfast_replication::storage::{LogConfig, LogEntry, NodeMeta, example};
 
 use crate::harness::{Client, Node, TempDir, refusal, said, steadfast, wait_for};

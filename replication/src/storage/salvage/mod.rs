@@ -14,18 +14,16 @@ use steadfast_core::base::stamp::Stamp;
 use read_only::ReadOnly;
 use scan::{LogScan, Run};
 
-use super::files::{read_front, read_part};
-use super::log_end::{self, LogEnd};
-use super::record::{HEADER_BYTES, SegmentHeader};
-use super::segment::segment_of;
-use super::set_aside::original_name;
-use super::span::SpanReader;
-use super::{
-    Doing, LogEntry, NodeMeta, Origin, Rejoin, SnapshotMeta, StoreError, belongings, origin,
-    snapshot,
-};
-use crate::electorate::Electorate;
-use crate::formation::Record;
+use super::backup::{self, file_set};
+use super::dir::quarantine::original_name;
+use super::dir::{read_front, read_part};
+use super::wal::log_end::{self, LogEnd};
+use super::wal::reader::SpanReader;
+use super::wal::record::{HEADER_BYTES, SegmentHeader};
+use super::wal::segment::segment_of;
+use super::{Doing, LogEntry, NodeMeta, Origin, Rejoin, SnapshotMeta, StoreError, snapshot};
+use crate::membership::bootstrap::Record;
+use crate::membership::voters::Electorate;
 use crate::ports::Disk;
 use crate::wire::ConfChange;
 
@@ -74,7 +72,7 @@ impl<D: Disk> Salvage<D> {
         names.sort();
         let Some(identity) = Identity::read(&disk, &names)? else { return Ok(None) };
         if identity.is_copy {
-            names = belongings::tell_apart(&disk, identity.storage_id, &names)?.own;
+            names = file_set::tell_apart(&disk, identity.storage_id, &names)?.own;
         }
         let disk = Arc::new(disk);
         let current = names.iter().map(|name| (name.clone(), name.clone()));
@@ -108,7 +106,7 @@ impl<D: Disk> Salvage<D> {
                 Ok((head, _)) => {
                     // A restored backup reuses the group numbers after the end of the copied log.
                     let name = snapshot::name(index);
-                    if identity.is_copy || !belongings::is_adopted(&disk, &name, head.birth)? {
+                    if identity.is_copy || !file_set::is_adopted(&disk, &name, head.birth)? {
                         durable_group = durable_group.max(head.group);
                     }
                     snapshots.push(head.meta);
@@ -247,8 +245,8 @@ impl Identity {
             Some(_) => doubts.push("the node had lost its log and had not caught up".to_owned()),
             None => doubts.push(format!("{} is missing or damaged", disk.describe("meta"))),
         }
-        let origin = origin::look(disk, Some(storage_id), names)?;
-        match belongings::check_whole(disk, names, origin) {
+        let origin = backup::look(disk, Some(storage_id), names)?;
+        match file_set::check_whole(disk, names, origin) {
             // Without the file `origin` there was no other data here that the copy could be mixed with.
             Err(StoreError::Mixed { .. }) if origin == Origin::Unmarked => {
                 doubts.push("the directory is an incomplete copy".to_owned());

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use steadfast_core::base::stamp::Stamp;
 
 use super::Position;
+use crate::node::dedup::stamp_of;
 use crate::ports::{Disk, File};
-use crate::session::stamp_of;
-use crate::storage::files::read_front;
-use crate::storage::record::{
+use crate::storage::dir::read_front;
+use crate::storage::wal::record::{
     ALIGNMENT, Group, HEADER_BYTES, Place, SegmentHeader, decode_group, decode_head, next_group,
 };
-use crate::storage::segment::segment_name;
+use crate::storage::wal::segment::segment_name;
 use crate::storage::{Doing, EntryRange, LogEntry, Span, StoreError};
 
 /// Where consecutive records begin: segment, group number and offset.

@@ -1,7 +1,7 @@
 //! `Salvage` finds the last good entry of a damaged log, and never calls an incomplete log complete. `create` is atomic.
 
 use prost::Message as _;
-use steadfast_replication::formation::Record;
+use steadfast_replication::membership::bootstrap::Record;
 use steadfast_replication::storage::{LogEntry, Position, Salvage, create, example};
 use steadfast_replication::wire::{ConfChange, ConfChangeSingle};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_replication::electorate::Electorate;
+use steadfast_replication::membership::voters::Electorate;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{
     Arrival, Copies, Damage, Fsync, HardState, LogConfig, LogDone, LogEntry, LogRequest, LogStore,

@@ -1,0 +1,582 @@
+//! The border between the event loop (which owns the state machine and the clients) and the replication driver
+//! (which owns raft, the log and the peers): two bounded channels and one block of published figures.
+//! Batches cross once per turn of the loop. Neither side ever waits for the other while it holds something up:
+//! the number of messages under way is bounded by protocol, so that a full channel is a broken invariant.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::stamp::{Stamp, WallOffset};
+use tokio::sync::mpsc;
+
+use crate::histogram::Durations;
+use crate::membership::Goal;
+use crate::membership::bootstrap::Member;
+use crate::node::checkpoints::Checkpoint;
+use crate::ports::Clock;
+use crate::secret::HOW_TO_PROVIDE;
+use crate::storage::{Piece, Reading};
+
+/// Capacity of both channels, in messages. Larger than all that the protocol lets be under way at once: the parts of one request
+/// cross together, and those of the largest that may be (1 GiB by default) are some 4,100.
+pub const CHANNEL_MESSAGES_MAX: usize = 16 * 1024;
+/// Parcels that the event loop may have handed over and not yet seen applied.
+pub const PARCELS_INFLIGHT_MAX: usize = 64;
+/// Bytes of those parcels, after which the event loop keeps requests to itself.
+pub const PARCELS_INFLIGHT_BYTES_MAX: usize = 16 << 20;
+/// The most bytes of proposals that are sent to the leader before the first of them is applied. This paces the parts of a large request.
+pub const PROPOSAL_WINDOW_BYTES: usize = 4 << 20;
+/// Largest parcel: larger batches travel as parts, so that heartbeats never queue behind a huge value. Frames, entries and raft
+/// messages are cut to the same size: a link of 400 kB/s carries one of them within an election timeout.
+pub const PARCEL_BYTES_MAX: usize = 256 << 10;
+
+/// Changes of members that were refused and are remembered.
+const REFUSALS_KEPT: usize = 32;
+
+/// From the event loop to replication.
+#[derive(Debug)]
+pub enum Intake {
+    /// A numbered parcel of this gateway: `op` is an encoded parcel op (`steadfast_core::entry`), bound to its number
+    /// for the incarnation's life. Replication keeps it and sends it again until `Applied` says that it was passed.
+    Parcel {
+        /// The number; starts at 1 and has no gaps within an incarnation.
+        sequence: u64,
+        /// The encoded op.
+        op: Bytes,
+    },
+    /// Wants a read index for everything that was invoked before this message. At most one is under way;
+    /// `round` is never used twice, also not for a retry (replication makes fresh raft contexts of its own).
+    Read {
+        /// Name of the round, answered by `Outlet::ReadIndex`.
+        round: u64,
+    },
+    /// A deadline has passed by the log clock: the leader proposes a tick. Ignored elsewhere.
+    Tick,
+    /// Wants to know which member has how much of the log on its disk. The leader says it; without one, or if a message gets lost, nobody
+    /// does: whoever wants to know asks again.
+    Holders {
+        /// Named in the answer. Numbers rise.
+        question: u64,
+    },
+    /// Wants the log synced, up to an entry that was applied: for nodes that answer before they sync.
+    Sync {
+        /// The entry.
+        index: u64,
+    },
+    /// The state machine has applied all entries up to `index`.
+    Applied {
+        /// Applied index.
+        index: u64,
+        /// Highest of this incarnation's sequence numbers that the state machine has passed.
+        passed: u64,
+        /// Whether this node's incarnation is registered in the state.
+        registered: bool,
+    },
+    /// The state machine has applied an entry at which all nodes compare their states (`is_checkpoint`).
+    Checkpoint(Checkpoint),
+    /// The state was restored from a snapshot, or from the log as it was found, and knows these gateways.
+    Restored {
+        /// Index of the state.
+        index: u64,
+        /// The last stamp in it.
+        stamp: Stamp,
+        /// What entries mean from there on: the state's semantics level.
+        level: u32,
+        /// (node, incarnation, last parcel passed).
+        gateways: Vec<(u64, u64, u64)>,
+    },
+    /// It could not be: its pieces are no state, or ended too early, as they do where the log ends.
+    RestoreFailed {
+        /// Why this node must stop, unless it does already.
+        why: String,
+    },
+    /// The pieces asked for by `Outlet::TakeSnapshot` are those of the state at `index`.
+    SnapshotBegun {
+        /// Index that the state is at.
+        index: u64,
+    },
+    /// Take a snapshot, however little log there is.
+    Save,
+    /// Wants to read the newest snapshot; answered by `Outlet::SnapshotRead`, in the order of the questions.
+    ReadSnapshot,
+    /// From now on a node may be silent for so long (`ReplicationConfig::session_time`).
+    SessionTime(Duration),
+    /// If this node leads, another is to lead, and this one goes on. Nothing happens if nobody can.
+    HandOver {
+        /// Who; none for whoever has most of the log.
+        to: Option<u64>,
+    },
+    /// If this node leads: other members.
+    Change {
+        /// Names it in `Status::change_refusals`.
+        ticket: u64,
+        /// Which.
+        change: MembershipChange,
+    },
+    /// Sync, hand over what can be handed over, stop.
+    Shutdown,
+}
+
+/// What an operator asks of the leader.
+#[derive(Debug, Clone)]
+pub enum MembershipChange {
+    /// Calls a new node, and adds it once it has said which disk it has.
+    Add {
+        /// Who it is, and where.
+        member: Member,
+        /// What it is to become.
+        goal: Goal,
+    },
+    /// A learner is to become a voter.
+    Promote {
+        /// Its id.
+        id: u64,
+    },
+    /// A member goes.
+    Remove {
+        /// Its id.
+        id: u64,
+    },
+}
+
+/// A member, as the event loop knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KnownMember {
+    /// Its id.
+    pub id: u64,
+    /// Host for peers; empty if nobody has said.
+    pub host: String,
+    /// Port for peers.
+    pub port: u16,
+    /// Whether it is a voter; otherwise it learns.
+    pub votes: bool,
+}
+
+/// From replication to the event loop.
+#[derive(Debug)]
+pub enum Outlet {
+    /// Committed entries that are durable here, in order, without gaps.
+    Apply {
+        /// The entries. An empty payload is raft's own and only moves the applied index.
+        entries: Vec<Committed>,
+    },
+    /// The state of a snapshot replaces the own one (a start, an install from the leader, or a repair, which may lower the index).
+    Restore {
+        /// Index of the state.
+        index: u64,
+        /// The snapshot's bytes, verified, in order. The last of them are missing if they can't be read any more.
+        pieces: mpsc::Receiver<Bytes>,
+    },
+    /// The log was replayed, at a start or after a repair: answer `Intake::Restored`, as after `Restore`.
+    Replayed,
+    /// Answer to `Intake::Read`: the state at `index` or later may answer the reads of the round.
+    ReadIndex {
+        /// The round.
+        round: u64,
+        /// Commit index, confirmed after the round began: by a quorum, or by a leader's lease.
+        index: u64,
+    },
+    /// Answer to `Intake::Holders`.
+    Holders {
+        /// What was asked.
+        question: u64,
+        /// Each member, and up to which committed entry its disk has the log at least.
+        holders: Vec<(u64, u64)>,
+    },
+    /// Send `Intake::SnapshotBegun`, and the state as it is then into `pieces`, in order, while commands go on. Once `pieces` is closed
+    /// nobody wants it any more; who drops it before the last piece gives it up.
+    TakeSnapshot {
+        /// Where the state goes.
+        pieces: mpsc::Sender<Piece>,
+    },
+    /// Answer to `Intake::ReadSnapshot`; none if there is none, or it can't be read, and another is needed.
+    SnapshotRead(Option<Reading>),
+    /// Role, leader or space changed: look at `Status` again.
+    StatusChanged,
+    /// This node must stop. The text says what happened, what was not lost, what to do.
+    Fatal(String),
+    /// Answer to `Intake::Shutdown`: the log is synced and closed.
+    Stopped,
+}
+
+/// One committed entry.
+#[derive(Debug, Clone)]
+pub struct Committed {
+    /// Its index.
+    pub index: u64,
+    /// Its term.
+    pub term: u64,
+    /// Its payload (`steadfast_core::entry`), or empty.
+    pub payload: Bytes,
+}
+
+/// Raft roles, as `INFO raft` names them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Role {
+    /// `follower`
+    Follower = 0,
+    /// `candidate` (also while pre-voting)
+    Candidate = 1,
+    /// `leader`
+    Leader = 2,
+    /// `learner`
+    Learner = 3,
+}
+
+/// Whether the state of a node may be served to clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum StateHealth {
+    /// Nothing speaks against the state.
+    Healthy = 0,
+    /// A voter has a different state, and too few voters have reported to tell which one is right. The node does not serve.
+    Disputed = 1,
+    /// Another state has won. The node does not serve until its state is replaced.
+    Diverged = 2,
+}
+
+/// Figures that replication publishes for the event loop. Plain atomics: each stands for itself, but for the lease and the commit index
+/// (see `lease_index`).
+#[derive(Debug, Default)]
+pub struct Status {
+    role: AtomicU8,
+    leader_id: AtomicU64,
+    term: AtomicU64,
+    commit_index: AtomicU64,
+    last_index: AtomicU64,
+    snapshot_index: AtomicU64,
+    snapshot_bytes: AtomicU64,
+    log_bytes: AtomicU64,
+    last_save_ms: AtomicU64,
+    checked_index: AtomicU64,
+    state_health: AtomicU8,
+    divergences: AtomicU64,
+    repairs: AtomicU64,
+    synced_index: AtomicU64,
+    saving: AtomicBool,
+    /// Log time minus the local monotonic clock, in microseconds: with it any thread can tell log time without a message.
+    log_time_offset_us: AtomicI64,
+    wall_offset_ms: AtomicI64,
+    sole_voter: AtomicBool,
+    rejoining: AtomicBool,
+    level: AtomicU32,
+    disk_scrub_rounds: AtomicU64,
+    /// End of the leader's lease on the monotonic clock, in microseconds; 0 without one.
+    lease_until_us: AtomicU64,
+    disk_full: AtomicBool,
+    /// The last leader that was known.
+    last_leader_id: AtomicU64,
+    /// The peers to which a link is up.
+    connected: std::sync::Mutex<BTreeSet<u64>>,
+    /// Peers that have rejected this node's cluster secret since their link was last up.
+    rejecting: std::sync::Mutex<BTreeSet<u64>>,
+    waiting: std::sync::Mutex<String>,
+    members: std::sync::Mutex<(Vec<KnownMember>, Vec<u64>)>,
+    tickets: AtomicU64,
+    refusals: std::sync::Mutex<VecDeque<(u64, String)>>,
+    commits: Durations,
+    syncs: OnceLock<Arc<Durations>>,
+}
+
+macro_rules! figures {
+    ($($(#[$doc:meta])* $get:ident, $set:ident;)*) => {
+        $($(#[$doc])*
+        pub fn $get(&self) -> u64 { self.$get.load(Ordering::Acquire) }
+        /// Publishes it.
+        pub fn $set(&self, value: u64) { self.$get.store(value, Ordering::Release); })*
+    };
+}
+
+impl Status {
+    figures! {
+        /// The leader that this node follows (its own id on the leader), 0 if none is known.
+        leader_id, set_leader_id;
+        /// The leader that was known last, for those who ask while there is none; 0 before the first.
+        last_leader_id, set_last_leader_id;
+        /// Current term.
+        term, set_term;
+        /// Commit index known here.
+        commit_index, set_commit_index;
+        /// Last index of the log here.
+        last_index, set_last_index;
+        /// Index of the newest durable snapshot.
+        snapshot_index, set_snapshot_index;
+        /// Its bytes.
+        snapshot_bytes, set_snapshot_bytes;
+        /// Bytes of the log since the last snapshot.
+        log_bytes, set_log_bytes;
+        /// Wall-clock milliseconds at which it became durable; 0 before the first of this start.
+        last_save_ms, set_last_save_ms;
+        /// The highest index at which this node and most voters had the same state; 0 if they have not compared since this start.
+        checked_index, set_checked_index;
+        /// How often the state of this node was found to have diverged, since this start.
+        divergences, set_divergences;
+        /// How often a diverged state was replaced, since this start.
+        repairs, set_repairs;
+        /// Up to here the log was synced because somebody asked for it (`Intake::Sync`).
+        synced_index, set_synced_index;
+    }
+
+    /// How long parcels of this node took from the event loop into the committed log.
+    pub fn commits(&self) -> &Durations {
+        &self.commits
+    }
+
+    /// How long it took each time to sync the log; none before replication runs.
+    pub fn syncs(&self) -> Option<&Durations> {
+        self.syncs.get().map(|syncs| &**syncs)
+    }
+
+    /// Publishes where the log writer counts that.
+    pub(crate) fn set_syncs(&self, syncs: Arc<Durations>) {
+        let _ = self.syncs.set(syncs); // there is one log for as long as a node runs
+    }
+
+    /// Whether a snapshot is being taken.
+    pub fn is_saving(&self) -> bool {
+        self.saving.load(Ordering::Acquire)
+    }
+
+    /// Publishes it.
+    pub fn set_saving(&self, saving: bool) {
+        self.saving.store(saving, Ordering::Release);
+    }
+
+    /// The role.
+    pub fn role(&self) -> Role {
+        match self.role.load(Ordering::Acquire) {
+            2 => Role::Leader,
+            1 => Role::Candidate,
+            3 => Role::Learner,
+            _ => Role::Follower,
+        }
+    }
+
+    /// Publishes the role.
+    pub fn set_role(&self, role: Role) {
+        self.role.store(role as u8, Ordering::Release);
+    }
+
+    /// Whether the state of this node may be served.
+    pub fn state_health(&self) -> StateHealth {
+        match self.state_health.load(Ordering::Acquire) {
+            0 => StateHealth::Healthy,
+            1 => StateHealth::Disputed,
+            _ => StateHealth::Diverged,
+        }
+    }
+
+    /// Publishes whether the state of this node may be served.
+    pub(crate) fn set_state_health(&self, health: StateHealth) {
+        self.state_health.store(health as u8, Ordering::Release);
+    }
+
+    /// Whether this node alone is the quorum: then applied state is linearizable without a read index.
+    pub fn sole_voter(&self) -> bool {
+        self.sole_voter.load(Ordering::Acquire)
+    }
+
+    /// Publishes it.
+    pub fn set_sole_voter(&self, sole: bool) {
+        self.sole_voter.store(sole, Ordering::Release);
+    }
+
+    /// Whether this node has lost its log, and has not yet got back from the others all that it may have promised.
+    pub fn is_rejoining(&self) -> bool {
+        self.rejoining.load(Ordering::Acquire)
+    }
+
+    /// Publishes it.
+    pub fn set_rejoining(&self, rejoining: bool) {
+        self.rejoining.store(rejoining, Ordering::Release);
+    }
+
+    /// How often all that lies on the disk was read again.
+    pub fn disk_scrub_rounds(&self) -> u64 {
+        self.disk_scrub_rounds.load(Ordering::Acquire)
+    }
+
+    /// Once more.
+    pub fn add_disk_scrub_round(&self) {
+        self.disk_scrub_rounds.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// The semantics level that the log has come to; 0 before that is known.
+    pub fn level(&self) -> u32 {
+        self.level.load(Ordering::Acquire)
+    }
+
+    /// Publishes it.
+    pub fn set_level(&self, level: u32) {
+        self.level.store(level, Ordering::Release);
+    }
+
+    /// The index that a read may be served at without asking anybody: on a leader whose lease holds, its commit index.
+    ///
+    /// The order matters. The lease is loaded first: it was published after the commit index that it stands for, and withdrawn
+    /// before any message that another leader could come from. The clock is read last, so at the moment of the first load
+    /// nobody else could lead, and the commit index loaded since covers all that was acknowledged until then.
+    pub fn lease_index(&self, clock: &impl Clock) -> Option<u64> {
+        let until = self.lease_until_us.load(Ordering::Acquire);
+        if until == 0 {
+            return None;
+        }
+        let index = self.commit_index();
+        let holds = is_planted(Canary::LeaseWithoutClock)
+            || clock.monotonic() < Duration::from_micros(until);
+        holds.then_some(index)
+    }
+
+    /// Publishes until when the lease holds. The commit index must have been published before.
+    pub fn set_lease(&self, until: Option<Duration>) {
+        // Rounded down: a lease may end early.
+        let micros = until.map_or(0, |until| u64::try_from(until.as_micros()).unwrap_or(0));
+        self.lease_until_us.store(micros, Ordering::Release);
+    }
+
+    /// Whether client writes are refused because the disk has no room beyond the reserve.
+    pub fn disk_full(&self) -> bool {
+        self.disk_full.load(Ordering::Acquire)
+    }
+
+    /// Publishes it.
+    pub fn set_disk_full(&self, full: bool) {
+        self.disk_full.store(full, Ordering::Release);
+    }
+
+    /// Log time as this node estimates it now.
+    pub fn log_time_ms(&self, clock: &impl Clock) -> u64 {
+        self.log_time_ms_at(clock.monotonic())
+    }
+
+    /// The same for a moment at which the monotonic clock has been read.
+    pub fn log_time_ms_at(&self, monotonic: Duration) -> u64 {
+        let offset_us = self.log_time_offset_us.load(Ordering::Acquire);
+        (monotonic.as_micros() as u64).saturating_add_signed(offset_us) / 1000
+    }
+
+    /// Wall time minus log time, by the committed log.
+    pub fn wall_offset(&self) -> WallOffset {
+        WallOffset(self.wall_offset_ms.load(Ordering::Acquire))
+    }
+
+    /// Publishes that log time is `log_time_us` at the moment `monotonic`, and its offset to wall time.
+    pub fn set_time(&self, monotonic: Duration, log_time_us: u64, wall_offset: WallOffset) {
+        let offset_us = (log_time_us as i64).saturating_sub(monotonic.as_micros() as i64);
+        self.log_time_offset_us.store(offset_us, Ordering::Release);
+        self.wall_offset_ms.store(wall_offset.0, Ordering::Release);
+    }
+
+    /// Whether the link to a peer is up.
+    pub fn is_connected(&self, peer: u64) -> bool {
+        self.connected.lock().is_ok_and(|connected| connected.contains(&peer))
+    }
+
+    /// Publishes it.
+    pub fn set_connected(&self, peer: u64, up: bool) {
+        if up && let Ok(mut rejecting) = self.rejecting.lock() {
+            rejecting.remove(&peer);
+        }
+        if let Ok(mut connected) = self.connected.lock() {
+            if up {
+                connected.insert(peer)
+            } else {
+                connected.remove(&peer)
+            };
+        }
+    }
+
+    /// Records that a member has rejected this node's cluster secret.
+    pub(crate) fn note_rejected_secret(&self, peer: u64) {
+        if let Ok(mut rejecting) = self.rejecting.lock() {
+            rejecting.insert(peer);
+        }
+    }
+
+    /// The reason and the remedy, if this node has no link to a majority and a voter has rejected its secret.
+    fn secret_problem(&self) -> Option<String> {
+        let rejecting = self.rejecting.lock().ok()?.clone();
+        if rejecting.is_empty() {
+            return None;
+        }
+        let voters = self.members().into_iter().filter(|member| member.votes);
+        let (linked, unlinked): (Vec<u64>, Vec<u64>) =
+            voters.map(|member| member.id).partition(|id| self.is_connected(*id));
+        // This node is among the unlinked voters, and counts towards its own majority.
+        let lacks_majority = linked.len() + 2 <= unlinked.len();
+        let ids: Vec<String> =
+            unlinked.iter().filter(|id| rejecting.contains(id)).map(u64::to_string).collect();
+        (lacks_majority && !ids.is_empty()).then(|| {
+            format!(
+                "this node can't reach a majority, and node {} rejected its cluster secret. If this node's secret is the wrong one, \
+                 {HOW_TO_PROVIDE}",
+                ids.join(" and node ")
+            )
+        })
+    }
+
+    /// Only these are peers now: the others have no link any more.
+    pub fn keep_connected(&self, peers: &BTreeSet<u64>) {
+        if let Ok(mut connected) = self.connected.lock() {
+            connected.retain(|peer| peers.contains(peer));
+        }
+    }
+
+    /// Who is a member, in the order of the ids; nobody before the cluster has formed.
+    pub fn members(&self) -> Vec<KnownMember> {
+        self.members.lock().map(|members| members.0.clone()).unwrap_or_default()
+    }
+
+    /// Whether this node was a member once, and is none any more.
+    pub fn is_former_member(&self, id: u64) -> bool {
+        self.members.lock().is_ok_and(|members| members.1.contains(&id))
+    }
+
+    /// Publishes both.
+    pub(crate) fn set_members(&self, known: Vec<KnownMember>, former: Vec<u64>) {
+        if let Ok(mut members) = self.members.lock() {
+            *members = (known, former);
+        }
+    }
+
+    /// A number for a change of members that is asked for. Never 0.
+    pub fn next_ticket(&self) -> u64 {
+        self.tickets.fetch_add(1, Ordering::AcqRel) + 1
+    }
+
+    /// The last changes of members that were not made, by their tickets, and why.
+    pub fn change_refusals(&self) -> Vec<(u64, String)> {
+        self.refusals.lock().map(|all| all.iter().cloned().collect()).unwrap_or_default()
+    }
+
+    /// Publishes one.
+    pub(crate) fn refuse_change(&self, ticket: u64, why: &str) {
+        if let Ok(mut refusals) = self.refusals.lock() {
+            refusals.push_back((ticket, why.to_owned()));
+            if refusals.len() > REFUSALS_KEPT {
+                refusals.pop_front();
+            }
+        }
+    }
+
+    /// Why this node cannot serve yet, for people (empty if nothing is amiss).
+    pub fn waiting(&self) -> String {
+        self.secret_problem()
+            .unwrap_or_else(|| self.waiting.lock().map(|text| text.clone()).unwrap_or_default())
+    }
+
+    /// Publishes it; answers whether it is another reason than before.
+    pub fn set_waiting(&self, text: &str) -> bool {
+        let Ok(mut waiting) = self.waiting.lock() else { return false };
+        let is_news = *waiting != text;
+        if is_news {
+            text.clone_into(&mut waiting);
+        }
+        is_news
+    }
+}
