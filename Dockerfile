@@ -20,7 +20,7 @@ COPY sim/Cargo.toml sim/
 COPY fuzz/Cargo.toml fuzz/
 RUN for package in core core/generate core/lua replication server server/bench sim fuzz; do \
       mkdir $package/src && touch $package/src/lib.rs; done \
- && echo 'fn main() {}' | tee server/src/main.rs > sim/src/main.rs \
+ && mkdir server/cli && echo 'fn main() {}' | tee server/cli/main.rs > sim/src/main.rs \
  && cargo static -p steadfast-server \
  && rm -rf $CARGO_TARGET_DIR/*/dist/.fingerprint/steadfast-*
 

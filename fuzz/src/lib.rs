@@ -12,9 +12,9 @@ use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::rdb::FOOTER_BYTES;
 use steadfast_core::state::settings::Settings;
 use steadfast_replication::storage::recover_from_bytes;
-use steadfast_server::redis_files::{Input, Item, RdbReader, next_command};
+use steadfast_server::redis_format::{Input, Item, RdbReader, next_command};
+use steadfast_server::replica::sandbox::LuaSurroundings;
 use steadfast_server::resp::{Decoded, Decoder, Limits, read_reply};
-use steadfast_server::surroundings::LuaSurroundings;
 
 const LIMITS: Limits = Limits { bulk_bytes_max: 1 << 16, request_bytes_max: 1 << 18 };
 

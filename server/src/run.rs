@@ -21,15 +21,16 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local, yield_now};
 
+use crate::banner::greet;
 use crate::config::Config;
-use crate::greeting::greet;
-use crate::listeners::{self, Listeners};
-use crate::metrics::{self, Question};
-use crate::migration::{Predecessor, serve_first};
-use crate::process::Process;
-use crate::rdb_save::RdbDirectory;
-use crate::shell::{SharedShell, Shell};
-use crate::{housekeeping, reclaim, restore, snapshots, turns};
+use crate::event_loop::listeners::{self, Listeners};
+use crate::event_loop::{SharedShell, Shell, group_commit, timers};
+use crate::http::metrics::{self, Question};
+use crate::import::{Predecessor, serve_first};
+use crate::ports::Process;
+use crate::replica::lazy_free;
+use crate::replica::rdb_save::RdbDirectory;
+use crate::replica::snapshot::{restore, save};
 
 /// After this a turn takes no more of what replication hands over: much may have gathered behind a state that was put in place.
 const TURN_MAX: Duration = Duration::from_millis(1);
@@ -49,7 +50,7 @@ pub struct Parts<N, P, D, C> {
     /// All randomness of this start: cluster id, hash key and election jitter are drawn from it, and the storage id unless the
     /// disk draws one.
     pub seed: u64,
-    /// Sees what is applied: `adapters::ApplyTracker` in the product, the checkers in the simulator.
+    /// Sees what is applied: `os::ApplyTracker` in the product, the checkers in the simulator.
     pub observer: Rc<dyn Observer>,
     /// Where the loops run.
     pub placement: Placement,
@@ -57,7 +58,7 @@ pub struct Parts<N, P, D, C> {
     pub predecessor: Option<Predecessor>,
     /// Where SAVE writes the RDB file; none in the simulator.
     pub rdb_directory: Option<RdbDirectory>,
-    /// What the port for figures asks (`metrics::open`), if there is one.
+    /// What the port for figures asks (`http::open`), if there is one.
     pub questions: Option<mpsc::Receiver<Question>>,
 }
 
@@ -155,7 +156,10 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
     let replication = config.replication(seed);
     let alone = replication.members.is_empty();
     let opened = driver::open(replication, disk).await.map_err(RunError::Open)?;
-    let origin = crate::batch::Origin { node: opened.node_id(), incarnation: opened.incarnation() };
+    let origin = crate::replica::proposals::Origin {
+        node: opened.node_id(),
+        incarnation: opened.incarnation(),
+    };
     observer.opened(opened.incarnation());
     let status = Arc::new(Status::default());
     let (intake, intake_received) = mpsc::channel(CHANNEL_MESSAGES_MAX);
@@ -181,10 +185,10 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
         tasks.spawn_local(serve_first(Rc::clone(&shell), predecessor));
     }
     tasks.spawn_local(receive(Rc::clone(&shell), outlet_received));
-    tasks.spawn_local(turns::flush(Rc::clone(&shell), Rc::clone(&wakes.flush)));
-    tasks.spawn_local(housekeeping::keep_house(Rc::clone(&shell)));
-    tasks.spawn_local(snapshots::write(Rc::clone(&shell), Rc::clone(&wakes.snapshot)));
-    tasks.spawn_local(reclaim::go_on(Rc::clone(&shell), Rc::clone(&wakes.reclaim)));
+    tasks.spawn_local(group_commit::flush(Rc::clone(&shell), Rc::clone(&wakes.flush)));
+    tasks.spawn_local(timers::keep_house(Rc::clone(&shell)));
+    tasks.spawn_local(save::write(Rc::clone(&shell), Rc::clone(&wakes.snapshot)));
+    tasks.spawn_local(lazy_free::go_on(Rc::clone(&shell), Rc::clone(&wakes.reclaim)));
     listeners::spawn(&mut tasks, &shell, &net, entrances);
     if let Some(questions) = questions {
         tasks.spawn_local(metrics::answer(Rc::clone(&shell), questions));
@@ -290,7 +294,7 @@ async fn receive<C: Clock>(shell: SharedShell<C>, mut outlet: mpsc::Receiver<Out
                 let changes = matches!(message, Outlet::Apply { .. });
                 if changes && shell.borrow().snapshot_strain() >= 1.0 {
                     shell.borrow_mut().settle(); // nor must it wait for a snapshot
-                    snapshots::come_first(&shell, &stepped).await;
+                    save::come_first(&shell, &stepped).await;
                 }
                 shell.borrow_mut().take(message);
             }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use steadfast_server::config::{LogFormat, LogSettings};
-use steadfast_server::logs;
+use steadfast_server::os::logging;
 
 /// What was wrong, where, in which thread, and how it got there: one line of JSON.
 #[test]
@@ -11,7 +11,7 @@ fn a_panic_is_logged_whole() {
     let path = std::env::temp_dir().join(format!("steadfast-crash-{}", std::process::id()));
     let file = path.display().to_string();
     let settings = LogSettings { file, format: LogFormat::Json, ..LogSettings::default() };
-    logs::start(&settings).expect("the folder is writable");
+    logging::start(&settings).expect("the folder is writable");
     let work = std::thread::Builder::new().name("worker".to_owned());
     let ended = work.spawn(|| panic!("a \"bug\"\nin two lines")).expect("it starts").join();
     let text = fs::read_to_string(&path).expect("it is there");

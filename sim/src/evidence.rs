@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::machine::StateMachine;
-use steadfast_server::Observer;
+use steadfast_server::run::Observer;
 
 use crate::check::Violation;
 use crate::check::final_state::{self, Items};

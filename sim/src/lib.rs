@@ -1,4 +1,4 @@
-//! The simulator: the product's own `server::run` on a simulated network, disks and clocks, broken by a seed.
+//! The simulator: the product's own `server::run::run` on a simulated network, disks and clocks, broken by a seed.
 
 pub mod canary;
 pub mod check;

@@ -1,7 +1,7 @@
 //! What only a gateway can have said in the log, in words that name no command of the core: clients say them to their gateway, which looks
-//! at them first (`server/src/settings.rs`, `permission.rs`, `blocking.rs`). CONFIG SET of what all nodes know, changes of ACL users, and
-//! CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT, MAKEROOM, USED, REMOVED,
-//! CONFIGURE and `CLIENT KILL user`, which no client sends. FENCEFLOOR is checked by its gateway, too.
+//! at them first (`server/src/commands/config.rs`, `event_loop/auth.rs`, `replica/blocked.rs`). CONFIG SET of what all nodes know, changes
+//! of ACL users, and CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT, MAKEROOM, USED,
+//! REMOVED, CONFIGURE and `CLIENT KILL user`, which no client sends. FENCEFLOOR is checked by its gateway, too.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

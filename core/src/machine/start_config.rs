@@ -1,6 +1,6 @@
 //! CONFIGURE, the request with which a starting node applies its flags and files to the replicated settings and users
-//! (`server/src/startup.rs`). The same request stores the node's start record, from which its next start learns what has changed. So no
-//! crash can separate the two.
+//! (`server/src/replica/startup.rs`). The same request stores the node's start record, from which its next start learns what has changed.
+//! So no crash can separate the two.
 //!
 //! The request runs outside the memory budget: a full cluster must still let its operator replace a password.
 

@@ -12,9 +12,9 @@ use steadfast_core::entry::{
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
 use steadfast_core::state::settings::Settings;
 use steadfast_replication::storage::{LogConfig, LogEntry, NodeMeta, example};
-use steadfast_server::adapters::SpillingAllocator;
+use steadfast_server::os::SpillingAllocator;
+use steadfast_server::replica::sandbox::LuaSurroundings;
 use steadfast_server::resp::{Decoded, Decoder, Limits, Protocol, encode, encode_command};
-use steadfast_server::surroundings::LuaSurroundings;
 
 /// The allocator of the server. Its limit is never reached.
 #[global_allocator]

@@ -4,7 +4,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 
 use super::{Line, Place};
-use crate::refusal;
+use crate::errors;
 use crate::resp::Protocol;
 
 /// An EXEC with commands that this node answers itself. They run only once the state machine has said that the transaction
@@ -55,7 +55,7 @@ impl ExecPlan {
     ) -> Reply<'static> {
         let mut applied = applied.into_iter();
         let mut next = || {
-            let lost = || Reply::Error(refusal::unknown_outcome());
+            let lost = || Reply::Error(errors::unknown_outcome());
             applied.next().unwrap_or_else(lost)
         };
         let replies = self.calls.into_iter().map(|call| match call {

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use steadfast_core::base::reply::Reply;
 
 use super::Line;
-use crate::budget::{Need, Verdict};
-use crate::connection::READ_BYTES;
-use crate::refusal;
+use super::budget::{Need, Verdict};
+use crate::errors;
+use crate::event_loop::connection::READ_BYTES;
 use crate::resp::{Protocol, encode, encoded_bytes_max};
 
 /// A reply or an error up to these sizes is always accepted. Their number is bounded, because a connection runs one command at a time
@@ -67,7 +67,7 @@ impl Line {
             return true;
         }
         !self.wait_for_output(bytes)
-            && self.append(protocol, &Reply::Error(refusal::NO_MEMORY_FOR_REPLY))
+            && self.append(protocol, &Reply::Error(errors::NO_MEMORY_FOR_REPLY))
     }
 
     /// Decides whether the read at the head of the queue may run. If its reply has not fitted before, it runs again only once that much

@@ -1,7 +1,7 @@
 //! The line of replies: in order, whatever is known when.
 
+use super::budget::Budget;
 use super::*;
-use crate::budget::Budget;
 
 fn read(word: &[u8]) -> Place {
     Place::Read(Box::new(WaitingRead {
@@ -32,7 +32,7 @@ fn refused_watches_are_told() {
         line.stand(Place::Read(waiting))
     };
     let (watch, other) = (place(true), place(false));
-    let refusal = Reply::Error(refusal::read_timed_out());
+    let refusal = Reply::Error(errors::read_timed_out());
     assert!(line.fill(watch, &refusal) && !line.fill(other, &refusal));
 }
 
@@ -249,7 +249,7 @@ fn local_commands_run_with_their_exec() {
 fn strangers_have_little_output() {
     let mut line = Line::default();
     while line.is_open_to(true) {
-        line.answer(Protocol::Resp2, &Reply::Error(refusal::no_auth()));
+        line.answer(Protocol::Resp2, &Reply::Error(errors::no_auth()));
     }
     assert!((1024..1100).contains(&line.unsent()), "{}", line.unsent());
     assert!(!line.is_open() && line.is_open_to(false) && line.is_open());

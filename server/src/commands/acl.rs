@@ -11,10 +11,10 @@ use steadfast_core::spec::categories::Categories;
 
 use super::LocalHandler::{self, Logged, Plain};
 use super::help::help;
-use super::{LocalOutcome, NodeFacts, about, find};
-use crate::adapters::fill_entropy;
+use super::{LocalOutcome, NodeFacts, command, find};
+use crate::client::session::Session;
 use crate::config::{Config, users};
-use crate::session::Session;
+use crate::os::fill_entropy;
 
 type Result<T> = core::result::Result<T, ReplyError>;
 /// The words of a command.
@@ -186,10 +186,12 @@ fn too_many_words(name: &str) -> ReplyError {
 fn cat(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let names: Result<Vec<String>> = match argv {
         [_, _] => Ok(Categories::all_names().map(str::to_owned).collect()),
-        [_, _, category] => Categories::named(category).map(about::commands_in).ok_or_else(|| {
-            let category = category.get(..128).unwrap_or(category);
-            ReplyError::made([b"ERR Unknown category '", category, b"'"].concat())
-        }),
+        [_, _, category] => {
+            Categories::named(category).map(command::commands_in).ok_or_else(|| {
+                let category = category.get(..128).unwrap_or(category);
+                ReplyError::made([b"ERR Unknown category '", category, b"'"].concat())
+            })
+        }
         _ => Err(too_many_words("cat")),
     };
     names.map(|names| Reply::Array(names.into_iter().map(Reply::bulk_owned).collect())).into()

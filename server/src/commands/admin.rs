@@ -7,13 +7,13 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 
 use super::LocalHandler::{self, Plain};
+use super::config::asked;
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
-use crate::awaiting::Awaited;
+use crate::client::session::Session;
 use crate::config::Config;
 use crate::config::users::UNKNOWN_PASSWORD;
-use crate::session::Session;
-use crate::settings::asked;
+use crate::replica::wait::Awaited;
 
 /// The highest argument of FENCEFLOOR. It leaves room for all later tokens.
 const TOKEN_FLOOR_MAX: i64 = 1 << 62;

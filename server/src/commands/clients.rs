@@ -10,8 +10,8 @@ use steadfast_core::state::pubsub::Counts;
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
-use crate::awaiting::timeout;
-use crate::session::{Session, Silence};
+use crate::client::session::{Session, Silence};
+use crate::replica::wait::timeout;
 
 type Result<T> = core::result::Result<T, ReplyError>;
 

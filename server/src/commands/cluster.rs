@@ -12,9 +12,9 @@ use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, K
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
+use crate::client::session::Session;
 use crate::config::Config;
-use crate::discovery::{self, KnownNode};
-use crate::session::Session;
+use crate::info::topology::{self, KnownNode};
 
 type Run = fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome;
 
@@ -140,7 +140,7 @@ fn get_keys_in_slot(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -
 }
 
 fn info(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let known = discovery::nodes(node, session).len();
+    let known = topology::nodes(node, session).len();
     let state = if node.status().leader_id() == 0 { "fail" } else { "ok" };
     let term = node.status().term();
     LocalOutcome::Reply(Reply::bulk_owned(format!(
@@ -156,14 +156,14 @@ fn keyslot(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutco
 }
 
 fn myid(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let name = discovery::cluster_name(node, node.node_id());
+    let name = topology::cluster_name(node, node.node_id());
     LocalOutcome::Reply(Reply::bulk_owned(name))
 }
 
 /// Lines of `name host:port@bus-port flags master ping-sent pong-received epoch link-state slots`. There is no bus for clients to reach:
 /// the port is said twice.
 pub(super) fn nodes(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let (nodes, term) = (discovery::nodes(node, session), node.status().term());
+    let (nodes, term) = (topology::nodes(node, session), node.status().term());
     let master = nodes.iter().find(|node| node.leads).map(|leader| leader.id);
     let mut lines = String::new();
     for known in &nodes {
@@ -171,8 +171,8 @@ pub(super) fn nodes(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]
         let role = if known.leads { "master" } else { "slave" };
         let down = if known.is_up { "" } else { ",fail?" };
         let link = if known.is_up { "connected" } else { "disconnected" };
-        let name = discovery::cluster_name(node, known.id);
-        let of = master.filter(|_| !known.leads).map(|id| discovery::cluster_name(node, id));
+        let name = topology::cluster_name(node, known.id);
+        let of = master.filter(|_| !known.leads).map(|id| topology::cluster_name(node, id));
         let of = of.unwrap_or_else(|| "-".to_owned());
         let slots = if known.leads { format!(" 0-{LAST_SLOT}") } else { String::new() };
         let (address, port) = (known.address(), known.port);
@@ -188,12 +188,12 @@ pub(super) fn nodes(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]
 fn shards(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     let text = |text: &str| Reply::bulk_owned(text);
     let offset = node.machine().applied_index();
-    let nodes = discovery::nodes(node, session);
+    let nodes = topology::nodes(node, session);
     let nodes = nodes.iter().map(|known| {
         let ports = [("port", known.plain_port), ("tls-port", known.tls_port)];
         let ports = ports.iter().filter(|(_, port)| *port > 0);
         let mut facts =
-            vec![(text("id"), Reply::bulk_owned(discovery::cluster_name(node, known.id)))];
+            vec![(text("id"), Reply::bulk_owned(topology::cluster_name(node, known.id)))];
         facts.extend(ports.map(|(name, port)| (text(name), Reply::Int(i64::from(*port)))));
         facts.extend([
             (text("ip"), text(&known.host)),
@@ -212,9 +212,9 @@ fn shards(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Local
 
 /// A node to which there is no link is left out, unless it leads: clients would only run into it.
 fn slots(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let nodes = discovery::nodes(node, session);
+    let nodes = topology::nodes(node, session);
     let node_of = |known: &KnownNode| {
-        let name = discovery::cluster_name(node, known.id);
+        let name = topology::cluster_name(node, known.id);
         Reply::Array(vec![
             Reply::bulk_owned(known.host.clone()),
             Reply::Int(i64::from(known.port)),

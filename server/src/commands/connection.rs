@@ -13,11 +13,11 @@ use steadfast_core::state::settings::DATABASES_MAX;
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, client_type};
 use super::{LocalOutcome, NodeFacts};
+use crate::client::session::{Consistency, Session};
 use crate::config::Config;
-use crate::permission::Credential;
-use crate::refusal;
+use crate::errors;
+use crate::event_loop::auth::Credential;
 use crate::resp::Protocol;
-use crate::session::{Consistency, Session};
 
 type Result<T> = core::result::Result<T, ReplyError>;
 
@@ -257,11 +257,11 @@ impl Login for dyn NodeFacts + '_ {
     }
 
     fn check_serving(&self) -> Result<()> {
-        if self.is_serving() { Ok(()) } else { Err(refusal::loading(&self.status().waiting())) }
+        if self.is_serving() { Ok(()) } else { Err(errors::loading(&self.status().waiting())) }
     }
 
     fn is_replica(&self) -> bool {
-        crate::discovery::is_replica(NodeFacts::config(self), self.status(), self.node_id())
+        crate::info::topology::is_replica(NodeFacts::config(self), self.status(), self.node_id())
     }
 
     fn note_wrong_password(&mut self, session: &Session, user: &[u8]) {
@@ -499,7 +499,7 @@ pub(crate) fn say_hello(
     let text = |value: &'static str| Reply::bulk(value.as_bytes());
     Ok(Reply::Map(vec![
         (text("server"), text("redis")),
-        (text("version"), text(crate::info::REDIS_VERSION)),
+        (text("version"), text(steadfast_core::commands::REDIS_VERSION)),
         (text("proto"), Reply::Int(if protocol == Protocol::Resp3 { 3 } else { 2 })),
         (text("id"), Reply::Int(session.id as i64)),
         (text("mode"), text(node.config().mode.name(session.ends.at_sentinel))),

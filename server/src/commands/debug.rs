@@ -7,7 +7,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ReadOutcome;
 
 use super::{LocalOutcome, NodeFacts};
-use crate::session::Session;
+use crate::client::session::Session;
 
 type Result<T> = core::result::Result<T, ReplyError>;
 

@@ -5,7 +5,7 @@ use steadfast_core::commands::{self, Arity, CommandSpec, Docs, Flags, Keys, is_c
 
 use super::LocalHandler::{self, Plain};
 use super::{LocalOutcome, NodeFacts};
-use crate::session::Session;
+use crate::client::session::Session;
 
 /// `CONTAINER|HELP`, for the table of its family.
 pub(super) const fn help(name: &'static str, since: &'static str) -> CommandSpec<LocalHandler> {

@@ -8,8 +8,8 @@ use super::LocalHandler::{self, Plain};
 use super::debug::debug;
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
+use crate::client::session::Session;
 use crate::info::Memory;
-use crate::session::Session;
 
 type Run = fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome;
 
@@ -101,7 +101,7 @@ const FRAGMENTED_MUCH: f64 = 1.4;
 const CLIENT_BYTES_MUCH: u64 = 200 << 10;
 
 fn lolwut(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let text = format!("Redis ver. {}\n", crate::info::REDIS_VERSION);
+    let text = format!("Redis ver. {}\n", steadfast_core::commands::REDIS_VERSION);
     LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
 }
 

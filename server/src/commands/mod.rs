@@ -1,22 +1,23 @@
 //! Node-local commands: answered by the node that the client is connected to, never logged, never called from scripts.
 //! The same kind of table as the core's; `COMMAND` lists both.
 
-mod about;
 mod acl;
 mod admin;
 mod clients;
 mod cluster;
+mod command;
+mod config;
 mod connection;
 mod debug;
 mod help;
 mod key_specs;
-mod members;
 mod memory;
+mod monitor;
+mod raft;
 mod replication;
 mod sentinel;
 mod tracking;
-mod waiting;
-mod watching;
+mod wait;
 
 use std::time::Duration;
 
@@ -33,22 +34,22 @@ use steadfast_core::spec::key_flags::{KeyFlags, keys_with_flags};
 use steadfast_core::state::pubsub::Counts;
 use steadfast_replication::api::{MembershipChange, Status};
 
-pub(crate) use about::docs as command_docs;
 pub(crate) use clients::killed_user;
 pub(crate) use cluster::check_enabled;
+pub use command::docs as command_docs;
 pub(crate) use connection::{
     Login, authenticate, is_open, planned_select, say_hello, selected_database,
 };
 
-use crate::acl_log::{AclLog, Refusals};
-use crate::activity::Activity;
-use crate::awaiting::Awaited;
+use crate::client::session::{Connections, Session};
 use crate::config::Config;
-use crate::figures::Figures;
-use crate::listeners::ListenError;
-use crate::process::Process;
-use crate::rdb_save::RdbSaves;
-use crate::session::{Connections, Session};
+use crate::event_loop::listeners::ListenError;
+use crate::ports::Process;
+use crate::replica::rdb_save::RdbSaves;
+use crate::replica::wait::Awaited;
+use crate::stats::Activity;
+use crate::stats::acl_log::{AclLog, Refusals};
+use crate::stats::counters::Figures;
 use crate::tracking::Tracking;
 
 /// What runs a node-local command.
@@ -193,15 +194,15 @@ pub const FAMILIES: &[Family<LocalHandler>] = &[
     connection::FAMILY,
     clients::FAMILY,
     tracking::FAMILY,
-    waiting::FAMILY,
+    wait::FAMILY,
     TRANSACTIONS,
-    about::FAMILY,
+    command::FAMILY,
     memory::FAMILY,
-    watching::FAMILY,
+    monitor::FAMILY,
     acl::FAMILY,
     admin::FAMILY,
     replication::FAMILY,
-    members::FAMILY,
+    raft::FAMILY,
     cluster::FAMILY,
     sentinel::FAMILY,
 ];

@@ -8,9 +8,9 @@ use steadfast_replication::api::{KnownMember, Role};
 
 use super::LocalHandler::{self, Plain};
 use super::{LocalOutcome, NodeFacts};
-use crate::discovery::{self, ReportedRole};
-use crate::refusal;
-use crate::session::Session;
+use crate::client::session::Session;
+use crate::errors;
+use crate::info::topology::{self, ReportedRole};
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
     group: Group::Server,
@@ -33,7 +33,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             arity: Arity::AtLeast(3),
             keys: Keys::None,
             flags: Flags::ADMIN.and(Flags::NO_MULTI),
-            handler: Plain(|_, _, _| Err(refusal::NO_REPLICAS).into()),
+            handler: Plain(|_, _, _| Err(errors::NO_REPLICAS).into()),
             docs: Docs {
                 summary: "Is refused: no Redis can follow a node. SYNC copies one.",
                 syntax: "replicationid offset",
@@ -136,14 +136,14 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
 };
 
 fn failover(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    Err(refusal::NO_FAILOVER).into()
+    Err(errors::NO_FAILOVER).into()
 }
 
 /// The answer says that it was asked for: who leads then, `INFO raft` tells.
 fn stepdown(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
     let asked = check_leads(node).and_then(|()| {
         if node.status().members().len() <= 1 {
-            return Err(refusal::NOBODY_ELSE);
+            return Err(errors::NOBODY_ELSE);
         }
         node.hand_over(None);
         Ok(Reply::Ok)
@@ -157,14 +157,14 @@ fn transfer(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalO
     let known = id.and_then(|id| members.iter().find(|member| member.id == id));
     let asked = check_leads(node).and_then(|()| {
         let Some(KnownMember { id, votes, .. }) = known.cloned() else {
-            return Err(refusal::NO_SUCH_NODE);
+            return Err(errors::NO_SUCH_NODE);
         };
         if !votes {
-            return Err(refusal::LEARNERS_DO_NOT_LEAD);
+            return Err(errors::LEARNERS_DO_NOT_LEAD);
         }
         if id != node.node_id() {
             if !node.status().is_connected(id) {
-                return Err(refusal::NODE_OUT_OF_REACH);
+                return Err(errors::NODE_OUT_OF_REACH);
             }
             node.hand_over(Some(id));
         }
@@ -177,7 +177,7 @@ pub(super) fn check_leads(node: &dyn NodeFacts) -> Result<(), ReplyError> {
     if node.status().role() == Role::Leader {
         return Ok(());
     }
-    Err(refusal::does_not_lead(node.status().leader_id()))
+    Err(errors::does_not_lead(node.status().leader_id()))
 }
 
 /// What Redis's replicas say of themselves is accepted: they are told at PSYNC that there is nothing to follow.
@@ -191,7 +191,7 @@ fn replconf(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loc
             session.takes_dump = *value == b"1";
         }
         if option.eq_ignore_ascii_case(b"rdb-filter-only") && !value.is_empty() {
-            return Err(refusal::DUMPS_ARE_WHOLE).into();
+            return Err(errors::DUMPS_ARE_WHOLE).into();
         }
     }
     LocalOutcome::Reply(Reply::Ok)
@@ -200,7 +200,7 @@ fn replconf(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loc
 /// Every node takes writes already, so `NO ONE` has nothing to change, as on a Redis master.
 fn replicaof(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let is_no_one = matches!(argv, [_, host, port] if host.eq_ignore_ascii_case(b"NO") && port.eq_ignore_ascii_case(b"ONE"));
-    if is_no_one { Ok(Reply::Ok) } else { Err(refusal::NO_REPLICAOF) }.into()
+    if is_no_one { Ok(Reply::Ok) } else { Err(errors::NO_REPLICAOF) }.into()
 }
 
 /// At its port a sentinel says that it is one. Otherwise the offset is the applied index.
@@ -212,7 +212,7 @@ fn role(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOu
     }
     let index = node.machine().applied_index();
     let offset = i64::try_from(index).unwrap_or(i64::MAX);
-    LocalOutcome::Reply(Reply::Array(match discovery::role(node, Some(session)) {
+    LocalOutcome::Reply(Reply::Array(match topology::role(node, Some(session)) {
         ReportedRole::Master(replicas) => {
             let replicas = replicas.into_iter().map(|replica| {
                 let words = [replica.host, replica.port.to_string(), index.to_string()];

@@ -8,8 +8,8 @@ use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, K
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{LocalOutcome, NodeFacts};
-use crate::discovery::{self, KnownNode};
-use crate::session::Session;
+use crate::client::session::Session;
+use crate::info::topology::{self, KnownNode};
 
 type Run = fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome;
 
@@ -65,7 +65,7 @@ fn check_name(node: &dyn NodeFacts, argv: &[&[u8]]) -> Result<(), ReplyError> {
 
 fn ckquorum(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let answer = check_name(node, argv).and_then(|()| {
-        let nodes = discovery::nodes(node, session);
+        let nodes = topology::nodes(node, session);
         let up = nodes.iter().filter(|node| node.is_up).count();
         if node.status().leader_id() != 0 && up * 2 > nodes.len() {
             let text = format!(
@@ -88,7 +88,7 @@ fn get_master_addr_by_name(
     if check_name(node, argv).is_err() {
         return LocalOutcome::Reply(Reply::NilArray); // as Sentinel does, and as clients expect
     }
-    let nodes = discovery::nodes(node, session);
+    let nodes = topology::nodes(node, session);
     let leader = nodes.into_iter().find(|node| node.leads);
     LocalOutcome::Reply(leader.map_or(Reply::NilArray, |leader| {
         Reply::Array(vec![
@@ -111,7 +111,7 @@ fn masters(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Loca
 }
 
 fn masters_of(session: &Session, node: &dyn NodeFacts) -> Vec<Reply<'static>> {
-    let nodes = discovery::nodes(node, session);
+    let nodes = topology::nodes(node, session);
     let others = nodes.len().saturating_sub(1);
     let leaders = nodes.iter().filter(|node| node.leads).map(|leader| {
         let mut facts = facts(node, leader, node.config().sentinel_master.clone(), "master");
@@ -127,13 +127,13 @@ fn masters_of(session: &Session, node: &dyn NodeFacts) -> Vec<Reply<'static>> {
 }
 
 fn myid(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let name = discovery::cluster_name(node, node.node_id());
+    let name = topology::cluster_name(node, node.node_id());
     LocalOutcome::Reply(Reply::bulk_owned(name))
 }
 
 fn replicas(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let found = check_name(node, argv).map(|()| {
-        let nodes = discovery::nodes(node, session);
+        let nodes = topology::nodes(node, session);
         let leader = nodes.iter().find(|node| node.leads);
         let index = node.machine().applied_index().to_string();
         let replicas = nodes.iter().filter(|node| !node.leads).map(|replica| {
@@ -154,9 +154,9 @@ fn replicas(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> 
 
 fn sentinels(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let found = check_name(node, argv).map(|()| {
-        let nodes = discovery::nodes(node, session);
+        let nodes = topology::nodes(node, session);
         let others = nodes.iter().filter(|other| !other.is_own).map(|other| {
-            let name = discovery::cluster_name(node, other.id);
+            let name = topology::cluster_name(node, other.id);
             map(facts(node, other, name, "sentinel"))
         });
         Reply::Array(others.collect())
@@ -176,7 +176,7 @@ fn facts(
         ("name", name),
         ("ip", node.host.clone()),
         ("port", node.port.to_string()),
-        ("runid", discovery::cluster_name(asked, node.id)),
+        ("runid", topology::cluster_name(asked, node.id)),
         ("flags", format!("{kind}{down}")),
         ("link-pending-commands", "0".to_owned()),
         ("link-refcount", "1".to_owned()),

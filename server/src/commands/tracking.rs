@@ -7,9 +7,9 @@ use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, K
 
 use super::LocalHandler::{self, Plain};
 use super::{LocalOutcome, NodeFacts};
-use crate::permission::PastLogin;
-use crate::session::Session;
-use crate::tracking::{Asked, Mode};
+use crate::client::session::Session;
+use crate::client::tracking_mode::{Asked, Mode};
+use crate::event_loop::auth::PastLogin;
 
 type Result<T> = core::result::Result<T, ReplyError>;
 

@@ -4,9 +4,9 @@
 use steadfast_core::base::glob;
 use steadfast_core::state::settings::Settings;
 
-use super::form::Form;
-use super::{Config, listeners, own, persistence, process, redis, server_mode};
-use crate::secret::Secret;
+use super::secret::Secret;
+use super::syntax::Form;
+use super::{Config, ignored, listeners, persistence, process, server, server_mode};
 
 /// See the file's head.
 #[derive(Debug, Clone, Copy)]
@@ -51,13 +51,13 @@ pub struct Own {
 
 /// All of them.
 pub fn all() -> impl Iterator<Item = &'static Directive> {
-    own::TABLE
+    server::TABLE
         .iter()
         .chain(listeners::TABLE)
         .chain(persistence::TABLE)
         .chain(process::TABLE)
         .chain(server_mode::TABLE)
-        .chain(redis::TABLE)
+        .chain(ignored::TABLE)
 }
 
 /// Whether the setting of this name, in any case, holds a secret.
@@ -69,7 +69,7 @@ pub(crate) fn is_secret(name: &[u8]) -> bool {
 /// Whether CONFIG GET returns the setting `name` for `pattern`. As in Redis, a hidden setting needs its exact name.
 pub(super) fn is_listed(pattern: &[u8], name: &str) -> bool {
     pattern == name.as_bytes()
-        || glob::matches(pattern, name.as_bytes()) && !redis::HIDDEN.contains(&name)
+        || glob::matches(pattern, name.as_bytes()) && !ignored::HIDDEN.contains(&name)
 }
 
 /// The one of that name, in lower case.

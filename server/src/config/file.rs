@@ -1,8 +1,9 @@
 //! redis.conf, and the command line of redis-server, which says the same: a name and what stands behind it.
 
+use steadfast_core::base::quoting;
+
 use super::directive::{Directive, named};
-use super::form::Form;
-use crate::resp;
+use super::syntax::Form;
 
 /// A directive as somebody has written it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +95,7 @@ fn flag_lines(flag: &str) -> Result<Vec<Line>, String> {
 pub(super) fn quoted(word: &[u8]) -> String {
     let is_plain = |c: &u8| c.is_ascii_graphic() && !matches!(c, b'"' | b'\'' | b'\\' | b'#');
     let is_plain = !word.is_empty() && word.iter().all(is_plain);
-    let shown = if is_plain { word.to_vec() } else { resp::quoted(word) };
+    let shown = if is_plain { word.to_vec() } else { quoting::quoted(word) };
     String::from_utf8_lossy(&shown).into_owned()
 }
 
@@ -108,7 +109,8 @@ pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {
     if line.contains(char::REPLACEMENT_CHARACTER) {
         return Err(NO_TEXT);
     }
-    let words = resp::words(line.as_bytes()).ok_or("a quote is not closed, or stands in a word")?;
+    let words =
+        quoting::words(line.as_bytes()).ok_or("a quote is not closed, or stands in a word")?;
     let text = words.into_iter().map(String::from_utf8).collect::<Result<_, _>>();
     text.map_err(|_| NO_TEXT)
 }

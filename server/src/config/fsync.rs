@@ -3,7 +3,7 @@
 use steadfast_replication::storage::Fsync;
 
 use super::Config;
-use super::own::name_of;
+use super::server::name_of;
 
 const NAME: &str = "appendfsync";
 /// From the strongest to the weakest.

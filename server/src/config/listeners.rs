@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::Config;
 use super::directive::{Directive, Effect};
-use super::form::Form;
-use super::own::{PORT, SECONDS, directive, own, put, put_seconds, put_yes_no, yes_no};
+use super::server::{PORT, SECONDS, directive, own, put, put_seconds, put_yes_no, yes_no};
+use super::syntax::Form;
 
 pub(super) const FILE: Form = Form::Word("file");
 const AUTH_CLIENTS: &[&str] = &["no", "yes", "optional"];

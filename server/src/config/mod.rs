@@ -4,22 +4,24 @@
 mod cluster_secret;
 mod directive;
 mod file;
-mod form;
 mod fsync;
+mod ignored;
+pub(crate) mod limits;
 mod listeners;
-mod own;
 mod persistence;
 mod process;
-mod redis;
 mod renaming;
 mod rewrite;
+pub mod secret;
+mod server;
 mod server_mode;
 mod sources;
 mod start;
-pub(crate) mod stated;
+pub(crate) mod start_values;
+mod stats;
+mod syntax;
 pub(crate) mod users;
 mod value;
-mod watching;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -42,18 +44,18 @@ pub use persistence::{Persistence, SaveRule};
 pub use process::{LogFormat, LogLevel, LogSettings};
 pub use server_mode::{Allowed, ServerMode};
 pub use start::Started;
-pub use stated::Sources;
+pub use start_values::Sources;
+pub use stats::Watching;
 pub use users::UserLine;
 pub use value::{Announced, address, parse_address, parse_cluster, parse_duration, parse_memory};
-pub use watching::Watching;
 
+use limits::OutputLimits;
+use secret::Secret;
 use value::may_be_host;
 
-use crate::client_memory::ClientsLimit;
-use crate::migration::Import;
-use crate::output_limit::OutputLimits;
+use crate::client::memory::ClientsLimit;
+use crate::import::Import;
 use crate::resp::Limits;
-use crate::secret::Secret;
 
 /// Bytes of one request, whatever the flags say: its parts must fit into the way to replication, which is never waited for.
 const MAX_REQUEST_MAX: usize = CHANNEL_MESSAGES_MAX / 2 * PARCEL_BYTES_MAX;

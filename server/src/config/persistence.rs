@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::Config;
 use super::directive::{Directive, Effect, named};
-use super::form::Form;
-use super::own::{directive, own, yes_no};
-use crate::redis_files::{Names, is_reserved_name};
+use super::server::{directive, own, yes_no};
+use super::syntax::Form;
+use crate::redis_format::{Names, is_reserved_name};
 
 /// A `save` rule: write an RDB file when both this much time has passed and this many changes were made since the last one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Settings of the process itself: what it logs and where to, and where it is watched.
 
 use super::directive::{Directive, Effect, Own};
-use super::form::Form;
-use super::own::{PORT, name_of, put, put_yes_no, yes_no};
+use super::server::{PORT, name_of, put, put_yes_no, yes_no};
+use super::syntax::Form;
 
 /// What is logged: Redis's levels, each with all that stand below it here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

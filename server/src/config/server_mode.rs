@@ -7,9 +7,9 @@ use steadfast_core::state::settings;
 
 use super::Config;
 use super::directive::{Directive, Effect};
-use super::form::Form;
-use super::own::{directive, name_of, own, put_yes_no, yes_no};
-use crate::session::Address;
+use super::server::{directive, name_of, own, put_yes_no, yes_no};
+use super::syntax::Form;
+use crate::client::session::Address;
 
 const ALLOWED: &[(&str, Allowed)] =
     &[("no", Allowed::No), ("yes", Allowed::Yes), ("local", Allowed::Local)];

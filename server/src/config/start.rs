@@ -2,9 +2,9 @@
 
 use super::directive::{is_secret, named};
 use super::file::{self, Line};
+use super::secret::Secret;
 use super::sources::{Collector, absolute};
 use super::{Config, Sources};
-use crate::secret::Secret;
 
 /// The variable that has flags for where neither a file nor the command line says anything.
 const SETTINGS: &str = "STEADFAST_SETTINGS";

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use steadfast_core::acl::{DEFAULT, KEEP_PASSWORDS, Part, RuleError, Users, hash_of_password};
 
 use super::Config;
-use super::stated::DefaultDefinition;
-use crate::adapters::create_replacement;
-use crate::secret::Secret;
+use super::secret::Secret;
+use super::start_values::DefaultDefinition;
+use crate::os::create_replacement;
 
 /// A `user` line: the name, and the rules behind it.
 pub type UserLine = (String, Vec<String>);

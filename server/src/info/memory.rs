@@ -3,9 +3,9 @@
 
 use super::eviction::Eviction;
 use super::{Asked, Fields, Value, human};
+use crate::client::session::Session;
 use crate::commands::NodeFacts;
-use crate::process::Usage;
-use crate::session::Session;
+use crate::ports::Usage;
 
 /// Figures of memory, in bytes where nothing else is said.
 #[derive(Debug, Clone, Copy)]

@@ -8,17 +8,17 @@ mod memory;
 mod node;
 mod persistence;
 mod stats;
+pub(crate) mod topology;
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::fmt::{self, Write};
 
-use crate::commands::NodeFacts;
-use crate::process::Usage;
-use crate::session::Session;
-
 pub(crate) use memory::Memory;
-pub(crate) use steadfast_core::commands::REDIS_VERSION;
+
+use crate::client::session::Session;
+use crate::commands::NodeFacts;
+use crate::ports::Usage;
 
 /// What a field says.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use steadfast_core::commands::REDIS_VERSION;
 use steadfast_replication::api::{KnownMember, Role, StateHealth};
 
-use super::{Asked, Fields, REDIS_VERSION, Value};
+use super::topology::{self, ReportedRole};
+use super::{Asked, Fields, Value};
 use crate::config::address;
-use crate::discovery::{self, ReportedRole};
-use crate::secret::Secret;
+use crate::config::secret::Secret;
 
 const NO_COMMIT: &str = "00000000";
 
@@ -44,7 +45,7 @@ pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
     let path = file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.into()));
     out.put("config_file", path.map(|path| path.display().to_string()).unwrap_or_default());
     out.put("io_threads_active", 0);
-    for (name, what) in crate::listeners::lines(config) {
+    for (name, what) in crate::event_loop::listeners::lines(config) {
         out.put(name, what);
     }
 }
@@ -68,7 +69,7 @@ pub(super) fn clients(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) 
 
 pub(super) fn replication(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) {
     let offset = node.machine().applied_index();
-    match discovery::role(node, session) {
+    match topology::role(node, session) {
         ReportedRole::Master(replicas) => {
             out.put("role", "master");
             out.put("connected_slaves", replicas.len());

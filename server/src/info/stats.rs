@@ -9,7 +9,7 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     let figures = node.figures();
     let (activity, machine) = (node.activity(), node.machine().statistics());
     let (traffic, lookups) = (&activity.traffic, node.machine().lookups());
-    let [ops, input, output] = activity.rates.each_ref().map(crate::activity::Rate::per_second);
+    let [ops, input, output] = activity.rates.each_ref().map(crate::stats::Rate::per_second);
     let zeros = |out: &mut Fields, names: &[&'static str]| {
         names.iter().for_each(|name| out.put(*name, 0));
     };

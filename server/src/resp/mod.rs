@@ -5,8 +5,6 @@ mod discard;
 mod encode;
 mod reply;
 
-pub(crate) use steadfast_core::base::quoting::{quoted, words};
-
 pub use decode::{Decoded, Decoder, Limits};
 pub(crate) use decode::{TOO_LARGE, likely_keys, take_name_and_key};
 pub(crate) use discard::{Discard, command_name};

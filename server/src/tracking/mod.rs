@@ -6,11 +6,10 @@
 //!
 //! A client hears of its own changes behind the reply, as in Redis. Where this node can't know what has changed, everything has.
 
-mod keeping;
-mod mode;
+mod hooks;
+mod invalidate;
 mod prefixes;
 mod table;
-mod telling;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,10 +17,11 @@ use std::sync::Arc;
 use steadfast_core::commands::{keys_of, resolve};
 use steadfast_core::state::local::tracking::Touched;
 
-pub(crate) use mode::{Asked, Choice, Mode};
+pub(crate) use invalidate::{Mail, Own};
 pub(crate) use prefixes::Prefixes;
 pub(crate) use table::Table;
-pub(crate) use telling::{Mail, Own};
+
+use crate::client::tracking_mode::Mode;
 
 /// What a node knows of clients that track.
 #[derive(Debug, Default)]

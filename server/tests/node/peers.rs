@@ -9,8 +9,8 @@ use serde_json::Value;
 use steadfast_replication::storage;
 use steadfast_replication::transport::auth::Challenge;
 use steadfast_replication::transport::frame;
-use steadfast_server::adapters::FileDisk;
 use steadfast_server::config::Config;
+use steadfast_server::os::FileDisk;
 
 use crate::harness::{Client, Node, TempDir, free_port, refusal, said, steadfast, wait_for};
 use crate::logins::log_in;

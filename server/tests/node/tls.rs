@@ -4,8 +4,8 @@ use std::io;
 
 use steadfast_core::base::reply::Reply;
 use steadfast_replication::ports::Net as _;
-use steadfast_server::adapters::{Credentials, PeerNet};
 use steadfast_server::config::TlsSettings;
+use steadfast_server::os::{Credentials, PeerNet};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::certificates::{Identity, authority};

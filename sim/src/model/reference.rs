@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_server::replica::sandbox::LuaSurroundings;
 use steadfast_server::resp::{Protocol, encode};
-use steadfast_server::surroundings::LuaSurroundings;
 
 use crate::value::{Parsed, Value, parse};
 

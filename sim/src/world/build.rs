@@ -13,7 +13,7 @@ use steadfast_replication::membership::bootstrap::Member;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::wire::PeerFrame;
 use steadfast_server::config::{Config, ServerMode};
-use steadfast_server::{Parts, Placement, run};
+use steadfast_server::run::{Parts, Placement, run};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};

@@ -1,12 +1,11 @@
 //! The simulated disk against a real directory: as long as nothing breaks, both give the same answers to the same operations.
 
-use std::fs;
 use std::future::Future;
-use std::io;
 use std::task::{Context, Poll, Waker};
+use std::{fs, io};
 
 use steadfast_replication::ports::{Disk, File};
-use steadfast_server::adapters::FileDisk;
+use steadfast_server::os::FileDisk;
 use steadfast_sim::draw::Draws;
 use steadfast_sim::ports::disk::SharedPlatter;
 

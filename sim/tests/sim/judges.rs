@@ -8,7 +8,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
 use steadfast_core::machine::{Outcome as Applied, Sink, StateMachine};
-use steadfast_server::surroundings::LuaSurroundings;
+use steadfast_server::replica::sandbox::LuaSurroundings;
 use steadfast_sim::check::log_time::Clocks;
 use steadfast_sim::check::{Opinions, final_state, witness};
 use steadfast_sim::draw::Draws;

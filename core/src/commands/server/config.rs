@@ -1,5 +1,5 @@
 //! The part of CONFIG SET that is in the log: settings that all nodes share. No family has it, for clients know that command as their
-//! gateway's, which sends what is for the state on (`server/src/settings.rs`). Scripts: tests/scripts/events.
+//! gateway's, which sends what is for the state on (`server/src/commands/config.rs`). Scripts: tests/scripts/events.
 
 use alloc::string::String;
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use steadfast_replication::ports::Net;
-use steadfast_server::Listeners;
+use steadfast_server::event_loop::listeners::Listeners;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 

@@ -1,0 +1,270 @@
+//! Runs the client connections of a node, and serves them directly while a script blocks their tasks (`crate::event_loop::busy`).
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::task::{Context, Waker};
+
+use steadfast_replication::ports::Clock;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::{spawn_local, yield_now};
+
+use super::input::{FREE_INPUT_BYTES, discard};
+use super::{Connection, READ_BYTES, Reader, encode_refusal, refuse, with_argv};
+use crate::client::Client;
+use crate::client::session::Ends;
+use crate::commands::Login;
+use crate::event_loop::busy::{Responder, Sockets};
+use crate::event_loop::listeners::{DirectListener, Listeners};
+use crate::event_loop::{SharedShell, Shell};
+use crate::resp::{Decoded, command_name};
+use crate::stats::Traffic;
+
+/// The connections that one pass accepts from one listener.
+const ACCEPTS_MAX: usize = 256;
+
+/// A connection that its task shares with the set.
+type Shared<S, C> = RefCell<Connection<S, C>>;
+/// Connections by the ID of their client.
+type ById<S, C> = BTreeMap<u64, Weak<Shared<S, C>>>;
+
+/// The listeners and client connections of a node.
+pub(crate) struct ConnectionSet<N: Listeners, C: Clock> {
+    net: N,
+    shell: Weak<RefCell<Shell<C>>>,
+    traffic: Rc<Traffic>,
+    listeners: RefCell<Vec<Weak<DirectListener<N::Stream>>>>,
+    /// The connections that have a task.
+    spawned: Rc<RefCell<ById<N::Stream, C>>>,
+    /// The connections that were accepted during a script. They get a task when it has ended.
+    accepted: RefCell<Vec<Connection<N::Stream, C>>>,
+}
+
+impl<N: Listeners, C: Clock> ConnectionSet<N, C> {
+    pub(crate) fn new(net: N, shell: &SharedShell<C>) -> Self {
+        let traffic = Rc::clone(&shell.borrow().activity.traffic);
+        let (listeners, spawned, accepted) = Default::default();
+        Self { net, shell: Rc::downgrade(shell), traffic, listeners, spawned, accepted }
+    }
+
+    /// Accepts from `listener` during scripts, until its owner drops it.
+    pub(crate) fn add_listener(&self, listener: &Rc<DirectListener<N::Stream>>) {
+        let mut listeners = self.listeners.borrow_mut();
+        listeners.retain(|listener| listener.strong_count() > 0);
+        listeners.push(Rc::downgrade(listener));
+    }
+
+    /// Admits or rejects a new connection. That is not left to its task, because a script may start before the task does.
+    pub(crate) fn add(&self, shell: &SharedShell<C>, stream: N::Stream, ends: Ends) {
+        let speaks_tls = ends.speaks_tls;
+        let admitted = shell.borrow_mut().admit(ends);
+        match admitted {
+            Ok(client) => self.spawn(Connection::new(Rc::clone(shell), stream, client)),
+            Err(_) if speaks_tls => {} // there is no capacity for the handshake that a reply needs
+            Err(error) => drop(spawn_local(async move { refuse(stream, &error).await })),
+        }
+    }
+
+    fn spawn(&self, connection: Connection<N::Stream, C>) {
+        let (id, spawned) = (connection.client.id, Rc::clone(&self.spawned));
+        let connection = Rc::new(RefCell::new(connection));
+        spawned.borrow_mut().insert(id, Rc::downgrade(&connection));
+        drop(spawn_local(async move {
+            while poll_fn(|context| connection.borrow_mut().poll(context)).await.is_continue() {
+                yield_now().await; // a task that woke itself would run again before any socket is polled
+            }
+            spawned.borrow_mut().remove(&id);
+        }));
+    }
+
+    fn accept_now(&self, responder: &mut Responder<'_, '_>) {
+        let Some(shell) = self.shell.upgrade() else { return };
+        let mut accepted = self.accepted.borrow_mut();
+        for listener in self.listeners.borrow().iter().filter_map(Weak::upgrade) {
+            let (kind, accept) = &*listener;
+            for (mut stream, address) in (0..ACCEPTS_MAX).map_while(|_| accept().ok()) {
+                let ends = kind.prepare(&self.net, &stream, address, responder.config());
+                let speaks_tls = ends.speaks_tls;
+                match responder.admit(ends, accepted.len()) {
+                    Ok(client) => {
+                        let (shell, traffic) = (Rc::clone(&shell), Rc::clone(&self.traffic));
+                        accepted.push(Connection::with_traffic(shell, stream, client, traffic));
+                    }
+                    Err(_) if speaks_tls => {}
+                    Err(error) => drop(self.net.write_now(&mut stream, &encode_refusal(&error))),
+                }
+            }
+        }
+    }
+}
+
+impl<N: Listeners, C: Clock> Sockets for ConnectionSet<N, C> {
+    fn serve(&self, responder: &mut Responder<'_, '_>) {
+        let mut spare = None;
+        for connection in self.spawned.borrow().values().filter_map(Weak::upgrade) {
+            // A connection is borrowed if the script runs in its task.
+            if let Ok(mut connection) = connection.try_borrow_mut() {
+                connection.serve_now(&self.net, responder, &mut spare);
+            }
+        }
+        self.accept_now(responder);
+        // Closed connections must not add up to `maxclients`, and lock out the client that could kill the script.
+        self.accepted.borrow_mut().retain_mut(|connection| {
+            let has_ended = connection.serve_now(&self.net, responder, &mut spare);
+            if has_ended {
+                connection.client.account.close();
+            }
+            !has_ended
+        });
+    }
+
+    fn spawn_accepted(&self) -> Vec<Rc<Client>> {
+        let spawn = |connection: Connection<N::Stream, C>| {
+            let client = Rc::clone(&connection.client);
+            self.spawn(connection);
+            client
+        };
+        self.accepted.take().into_iter().map(spawn).collect()
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
+    /// Answers the commands that have arrived, without the shell and without waiting. Returns whether the connection has ended.
+    fn serve_now(
+        &mut self,
+        net: &impl Listeners<Stream = S>,
+        responder: &mut Responder<'_, '_>,
+        spare: &mut Option<Box<Reader>>,
+    ) -> bool {
+        if responder.has_killed() || !responder.may_serve(&self.client) {
+            return false;
+        }
+        responder.reject_waiting_reads(&self.client);
+        let served = self.answer_input(net, responder, spare).and_then(|()| self.write_now(net));
+        let mut line = self.client.line.borrow_mut();
+        if served.is_err() {
+            line.abandon();
+        }
+        line.wake(); // the task continues from here when the script has ended
+        let is_done = line.closing || self.ended && self.reader.is_none();
+        let has_ended = line.overrun || is_done && line.is_empty() && line.unsent() == 0;
+        if has_ended {
+            // Only the task can close the socket, but the client need not wait for that.
+            let context = &mut Context::from_waker(Waker::noop());
+            let _ = Pin::new(&mut self.stream).poll_shutdown(context);
+        }
+        has_ended
+    }
+
+    /// Reads once and answers all complete commands, if the client can get their replies now.
+    fn answer_input(
+        &mut self,
+        net: &impl Listeners<Stream = S>,
+        responder: &mut Responder<'_, '_>,
+        spare: &mut Option<Box<Reader>>,
+    ) -> io::Result<()> {
+        let client = &*self.client;
+        if !takes_commands(client, responder) {
+            return Ok(());
+        }
+        let reader = self.reader.take().or_else(|| spare.take());
+        let mut reader =
+            reader.unwrap_or_else(|| Box::new(Reader::new(responder.config().limits())));
+        if let Some(request) = self.put_off.take() {
+            reader.push(request.bytes());
+        }
+        let is_plentiful = client.account.budget().is_plentiful();
+        let bytes_max = if is_plentiful { READ_BYTES } else { FREE_INPUT_BYTES };
+        answer_commands(client, &mut reader, responder, bytes_max);
+        if !self.ended && takes_commands(client, responder) {
+            let room = reader.room();
+            let length = room.len().min(bytes_max);
+            match net.read_now(&mut self.stream, room.get_mut(..length).unwrap_or_default()) {
+                Ok(0) => self.ended = true,
+                Ok(bytes) => {
+                    reader.filled += bytes;
+                    self.traffic.receive(bytes);
+                    answer_commands(client, &mut reader, responder, bytes_max);
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
+            }
+        }
+        // A request that the client has left incomplete will never run.
+        if reader.is_empty() || self.ended && takes_commands(client, responder) {
+            client.account.release_input(0);
+            if reader.is_empty() {
+                reader.trim();
+                *spare = Some(reader);
+            }
+        } else {
+            if reader.usage().0 <= READ_BYTES {
+                reader.shrink_to(0);
+            }
+            client.account.release_input(reader.held_bytes());
+            self.reader = Some(reader);
+        }
+        Ok(())
+    }
+
+    fn write_now(&mut self, net: &impl Listeners<Stream = S>) -> io::Result<()> {
+        let mut line = self.client.line.borrow_mut();
+        if line.unsent() == 0 {
+            return Ok(());
+        }
+        match net.write_now(&mut self.stream, line.output.get(line.sent..).unwrap_or_default()) {
+            Ok(written) => {
+                line.sent += written;
+                self.client.account.note_sent();
+                self.traffic.send(written);
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+        line.forget_sent();
+        line.release_buffers();
+        Ok(())
+    }
+}
+
+/// Whether the client's next command is answered now. Behind a reply that is still owed, `BUSY` could not be sent before the script has
+/// ended, and by then the command can run.
+fn takes_commands(client: &Client, responder: &Responder<'_, '_>) -> bool {
+    let must_authenticate = responder.must_authenticate(&client.session.borrow());
+    let mut line = client.line.borrow_mut();
+    !responder.has_killed() && line.is_empty() && line.is_open_to(must_authenticate)
+}
+
+/// Answers the complete commands in `reader`. An incomplete one is rejected and skipped once it is longer than `bytes_max`.
+fn answer_commands(
+    client: &Client,
+    reader: &mut Reader,
+    responder: &mut Responder<'_, '_>,
+    bytes_max: usize,
+) {
+    while takes_commands(client, responder) {
+        if reader.discard.is_some() && !discard(client, reader) || reader.start == reader.filled {
+            return;
+        }
+        let must_authenticate = responder.must_authenticate(&client.session.borrow());
+        reader.decoder.limit(responder.config().limits(), must_authenticate);
+        let input = reader.input.get(reader.start..reader.filled).unwrap_or_default();
+        match reader.decoder.decode(input) {
+            Decoded::Command { consumed } => {
+                let source = reader.decoder.unquoted().unwrap_or(input);
+                with_argv(source, reader.decoder.argv(), |argv| responder.run(client, argv));
+                reader.start += consumed;
+            }
+            Decoded::NeedMore if input.len() <= bytes_max => return,
+            Decoded::NeedMore => {
+                let name = command_name(input);
+                responder.reject_large(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
+                reader.begin_discard();
+            }
+            Decoded::Error(error) => client.close_with(error),
+        }
+    }
+}

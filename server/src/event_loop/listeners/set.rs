@@ -1,0 +1,246 @@
+//! The open client listeners of a node, and how CONFIG SET changes their addresses and certificates.
+
+use std::cell::RefCell;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::task::Poll;
+use std::{fmt, io};
+
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::state::settings::refusal;
+use steadfast_replication::ports::Clock;
+use tokio::task::{AbortHandle, JoinSet, spawn_local};
+
+use super::{Endpoint, Entrance, Listeners, Renewal, accept, is_missing};
+use crate::config::{Config, address};
+use crate::event_loop::busy::Busy;
+use crate::event_loop::connection::ConnectionSet;
+use crate::event_loop::{SharedShell, Shell};
+
+/// Changes the client listeners from one configuration to another. Open connections stay.
+pub(crate) trait Reconfigure {
+    /// Tests whether `apply` would succeed now, and changes nothing.
+    fn check(&self, _before: &Config, _after: &Config) -> Result<(), ListenError> {
+        Ok(())
+    }
+    /// Makes the whole change, or none of it.
+    fn apply(&mut self, _before: &Config, _after: &Config) -> Result<(), ListenError> {
+        Ok(())
+    }
+}
+
+/// A node without listeners.
+impl Reconfigure for () {}
+
+/// Why CONFIG SET cannot change the listeners.
+#[derive(Debug)]
+pub enum ListenError {
+    /// The certificates cannot be used.
+    Tls(String),
+    /// The node cannot listen at the `address` that `setting` asks for.
+    Bind {
+        /// The name of the setting.
+        setting: &'static str,
+        /// The host and the port.
+        address: String,
+        /// The system's reason.
+        source: io::Error,
+    },
+}
+
+impl ListenError {
+    fn bind(before: &Config, endpoint: &Endpoint, source: io::Error) -> Self {
+        let is_new_host = before.hosts().all(|(host, _)| host != endpoint.host);
+        let setting = if is_new_host || endpoint.kind.at_sentinel {
+            "bind"
+        } else if endpoint.kind.speaks_tls {
+            "tls-port"
+        } else {
+            "port"
+        };
+        Self::Bind { setting, address: address(&endpoint.host, endpoint.port), source }
+    }
+
+    /// Redis's reply to the CONFIG SET in `argv`.
+    pub(crate) fn reply(&self, argv: &[&[u8]]) -> ReplyError {
+        match self {
+            Self::Tls(_) => {
+                let mut names = argv.iter().skip(2).step_by(2).map(|it| it.to_ascii_lowercase());
+                let name = names.find(|name| name.starts_with(b"tls-")).unwrap_or_default();
+                let text = "Unable to update TLS configuration. Check server logs.";
+                refusal(&String::from_utf8_lossy(&name), text)
+            }
+            Self::Bind { setting: "bind", .. } => {
+                refusal("bind", "Failed to bind to specified addresses.")
+            }
+            Self::Bind { setting, .. } => {
+                refusal(setting, "Unable to listen on this port. Check server logs.")
+            }
+        }
+    }
+}
+
+impl fmt::Display for ListenError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tls(why) => f.write_str(why),
+            Self::Bind { address, source, .. } => {
+                write!(f, "cannot listen for clients on {address}: {source}")
+            }
+        }
+    }
+}
+
+/// The future that owns a listener and accepts from it. `None` once the listener is closed.
+type AcceptLoop = RefCell<Option<Pin<Box<dyn Future<Output = ()>>>>>;
+
+/// An open TCP listener.
+struct OpenListener {
+    endpoint: Endpoint,
+    accept_loop: Weak<AcceptLoop>,
+    task: AbortHandle,
+}
+
+impl OpenListener {
+    /// Frees the address at once. An aborted task alone would hold it until the event loop runs again.
+    fn close(self) {
+        drop(self.accept_loop.upgrade().and_then(|accept_loop| accept_loop.take()));
+        self.task.abort();
+    }
+}
+
+struct ListenerSet<N: Listeners, C: Clock> {
+    net: N,
+    shell: Weak<RefCell<Shell<C>>>,
+    connections: Rc<ConnectionSet<N, C>>,
+    open: Vec<OpenListener>,
+}
+
+/// Starts a task for each listener. Lets the shell change the listeners, and serve them and their connections during long scripts.
+pub(crate) fn spawn<N: Listeners, C: Clock>(
+    tasks: &mut JoinSet<()>,
+    shell: &SharedShell<C>,
+    net: &N,
+    entrances: Vec<Entrance<N::Listener>>,
+) {
+    let connections = Rc::new(ConnectionSet::new(net.clone(), shell));
+    shell.borrow_mut().busy = Busy::new(connections.clone());
+    let mut set = ListenerSet {
+        net: net.clone(),
+        shell: Rc::downgrade(shell),
+        connections,
+        open: Vec::new(),
+    };
+    for entrance in entrances {
+        set.start(entrance, Some(&mut *tasks));
+    }
+    shell.borrow_mut().listeners = Box::new(set);
+}
+
+impl<N: Listeners, C: Clock> ListenerSet<N, C> {
+    /// Accepts from a listener in a new task, which joins `tasks` if they are given.
+    fn start(&mut self, entrance: Entrance<N::Listener>, tasks: Option<&mut JoinSet<()>>) {
+        let Some(shell) = self.shell.upgrade() else { return };
+        let direct = Rc::new((entrance.kind.clone(), self.net.acceptor(&entrance.listener)));
+        self.connections.add_listener(&direct);
+        let endpoint = entrance.endpoint.clone();
+        let future =
+            accept(shell, self.net.clone(), Rc::clone(&self.connections), entrance, direct);
+        let owned: Rc<AcceptLoop> = Rc::new(RefCell::new(Some(Box::pin(future))));
+        let accept_loop = Rc::downgrade(&owned);
+        let run = poll_fn(move |context| {
+            owned.borrow_mut().as_mut().map_or(Poll::Ready(()), |it| it.as_mut().poll(context))
+        });
+        let task = match tasks {
+            Some(tasks) => tasks.spawn_local(run),
+            None => spawn_local(run).abort_handle(),
+        };
+        self.open.extend(endpoint.map(|endpoint| OpenListener { endpoint, accept_loop, task }));
+    }
+
+    fn is_open(&self, endpoint: &Endpoint) -> bool {
+        self.open.iter().any(|open| open.endpoint == *endpoint)
+    }
+
+    fn close(&mut self, is_due: impl Fn(&Endpoint) -> bool) {
+        self.open.extract_if(.., |open| is_due(&open.endpoint)).for_each(OpenListener::close);
+    }
+
+    /// Returns `None` for an optional host that this machine lacks.
+    fn bind(&self, endpoint: &Endpoint) -> io::Result<Option<N::Listener>> {
+        match self.net.bind_now(&endpoint.host, endpoint.port, endpoint.kind.speaks_tls) {
+            Err(error) if endpoint.is_optional && is_missing(&error) => Ok(None),
+            bound => bound.map(Some),
+        }
+    }
+
+    /// Opens the listeners that `after` adds, and then closes those that it removes. A listener that holds the port of a new one is closed
+    /// first, because `*` and a single address cannot share a port.
+    fn switch(&mut self, before: &Config, after: &Config) -> Result<(), ListenError> {
+        let wanted = Endpoint::all(after);
+        for endpoint in &wanted {
+            if self.is_open(endpoint) {
+                continue;
+            }
+            let mut bound = self.bind(endpoint);
+            if bound.as_ref().is_err_and(is_in_use) {
+                self.close(|old| old.port == endpoint.port && !wanted.contains(old));
+                bound = self.bind(endpoint);
+            }
+            if let Some(listener) = bound.map_err(|why| ListenError::bind(before, endpoint, why))? {
+                self.start(endpoint.with(listener), None);
+            }
+        }
+        self.close(|old| !wanted.contains(old));
+        Ok(())
+    }
+
+    /// Reads changed certificates, and tries each new address without touching the open listeners.
+    fn prepare(&self, before: &Config, after: &Config) -> Result<Option<Renewal>, ListenError> {
+        let renewal = (after.tls != before.tls).then(|| self.net.read_tls(&after.tls));
+        let renewal = renewal.transpose().map_err(ListenError::Tls)?;
+        let (old, wanted) = (Endpoint::all(before), Endpoint::all(after));
+        let will_be_freed = |port| {
+            self.open.iter().any(|it| it.endpoint.port == port && !wanted.contains(&it.endpoint))
+        };
+        // The trial listeners stay open until the end, so that two new addresses that collide are noticed.
+        let mut trials = Vec::new();
+        for endpoint in wanted.iter().filter(|it| !old.contains(it) && !self.is_open(it)) {
+            match self.bind(endpoint) {
+                Ok(listener) => trials.push(listener),
+                Err(error) if is_in_use(&error) && will_be_freed(endpoint.port) => {}
+                Err(error) => return Err(ListenError::bind(before, endpoint, error)),
+            }
+        }
+        drop(trials);
+        Ok(renewal)
+    }
+}
+
+impl<N: Listeners, C: Clock> Reconfigure for ListenerSet<N, C> {
+    fn check(&self, before: &Config, after: &Config) -> Result<(), ListenError> {
+        self.prepare(before, after).map(drop)
+    }
+
+    fn apply(&mut self, before: &Config, after: &Config) -> Result<(), ListenError> {
+        let renewal = self.prepare(before, after)?;
+        if Endpoint::all(before) != Endpoint::all(after) {
+            if let Err(error) = self.switch(before, after) {
+                if let Err(lost) = self.switch(after, before) {
+                    tracing::error!("{lost}, where this node listened before. Restart the node");
+                }
+                return Err(error);
+            }
+            tracing::info!("listening for clients on {}", super::described(after));
+        }
+        if let Some(renew) = renewal {
+            renew();
+        }
+        Ok(())
+    }
+}
+
+fn is_in_use(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::AddrInUse
+}

@@ -1,0 +1,81 @@
+//! Reads of several connections that come in one turn wait for memory together, as those of a pipeline do. A read that comes alone is put
+//! off until the other connections have had their turn, and its key is prefetched with theirs. To all else it is a request that has come a
+//! little later; its reply would have waited for the end of the turn anyway.
+
+use std::ops::Range;
+
+use steadfast_core::commands;
+use steadfast_core::state::PREFETCHED_KEYS_MAX;
+use steadfast_replication::ports::Clock;
+
+use super::Shell;
+use crate::client::Client;
+use crate::resp::take_name_and_key;
+
+/// Fewer keys stay in the processor's caches by themselves.
+pub(crate) const KEYS_MIN: usize = 4096;
+/// Bytes of a request that is put off: each connection has room for one.
+const REQUEST_BYTES_MAX: usize = 160;
+
+/// Keys of reads that were put off, and that are not prefetched yet.
+#[derive(Debug, Default)]
+pub(crate) struct Lookahead {
+    bytes: Vec<u8>,
+    /// The database of each, and where it stands.
+    keys: Vec<(usize, Range<usize>)>,
+}
+
+/// A request that was put off, outside of the input buffer: all connections go on sharing one.
+pub(crate) struct PutOff {
+    bytes: [u8; REQUEST_BYTES_MAX],
+    length: usize,
+}
+
+impl PutOff {
+    pub(crate) fn bytes(&self) -> &[u8] {
+        self.bytes.get(..self.length).unwrap_or_default()
+    }
+}
+
+/// Whether a command looks its key up where it arrives. Writes do where they are applied.
+pub(crate) fn reads_key(argv: &[&[u8]]) -> bool {
+    matches!(argv, [name, [_, ..], ..] if commands::lookup(name).is_some_and(|spec| !spec.is_write()))
+}
+
+impl<C: Clock> Shell<C> {
+    /// Takes all the input of a connection, if it is a single read that is worth putting off.
+    #[inline]
+    pub(crate) fn put_off(&mut self, client: &Client, input: &[u8]) -> Option<PutOff> {
+        let db = client.session.borrow().db;
+        if input.len() > REQUEST_BYTES_MAX
+            || self.clients.len() < 2
+            || self.machine.key_count(db) < KEYS_MIN
+            || self.is_stranger(client)
+        {
+            return None;
+        }
+        let mut rest = input;
+        let [_, key] =
+            take_name_and_key(&mut rest).filter(|words| rest.is_empty() && reads_key(words))?;
+        let Lookahead { bytes, keys } = &mut self.lookahead;
+        keys.push((db, bytes.len()..bytes.len() + key.len()));
+        bytes.extend_from_slice(key);
+        if keys.len() == PREFETCHED_KEYS_MAX {
+            self.look_ahead();
+        }
+        let mut request = PutOff { bytes: [0; REQUEST_BYTES_MAX], length: input.len() };
+        request.bytes.get_mut(..input.len())?.copy_from_slice(input);
+        Some(request)
+    }
+
+    /// Prefetches the keys that have gathered.
+    pub(crate) fn look_ahead(&mut self) {
+        let Lookahead { bytes, keys } = &mut self.lookahead;
+        if keys.len() > 1 {
+            self.machine
+                .prefetch(keys.iter().filter_map(|(db, key)| Some((*db, bytes.get(key.clone())?))));
+        }
+        keys.clear();
+        bytes.clear();
+    }
+}

@@ -1,0 +1,306 @@
+//! Metrics out of INFO's lines, under the names that redis_exporter gives them (<https://github.com/oliver006/redis_exporter>), so that
+//! dashboards and alerts made for Redis work. A new field of INFO needs one row here.
+
+use std::collections::BTreeMap;
+
+use super::exposition::Families;
+use super::exposition::Kind::{self, Counter, Gauge};
+
+/// A field, its metric, and what one of it is in the metric's unit.
+type Row = (&'static str, &'static str, Kind, f64);
+
+const MICROSECOND: f64 = 1e-6;
+
+const FIELDS: &[Row] = &[
+    // ---- Server ----
+    ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0),
+    ("process_id", "redis_process_id", Gauge, 1.0),
+    ("io_threads_active", "redis_io_threads_active", Gauge, 1.0),
+    // ---- Clients ----
+    ("connected_clients", "redis_connected_clients", Gauge, 1.0),
+    ("blocked_clients", "redis_blocked_clients", Gauge, 1.0),
+    ("maxclients", "redis_max_clients", Gauge, 1.0),
+    ("maxclients", "redis_config_maxclients", Gauge, 1.0),
+    ("tracking_clients", "redis_tracking_clients", Gauge, 1.0),
+    ("pubsub_clients", "redis_pubsub_clients", Gauge, 1.0),
+    ("watching_clients", "redis_watching_clients", Gauge, 1.0),
+    ("clients_in_timeout_table", "redis_clients_in_timeout_table", Gauge, 1.0),
+    ("total_watched_keys", "redis_total_watched_keys", Gauge, 1.0),
+    ("total_blocking_keys", "redis_total_blocking_keys", Gauge, 1.0),
+    ("total_blocking_keys_on_nokey", "redis_total_blocking_keys_on_nokey", Gauge, 1.0),
+    ("client_recent_max_input_buffer", "redis_client_recent_max_input_buffer_bytes", Gauge, 1.0),
+    ("client_recent_max_output_buffer", "redis_client_recent_max_output_buffer_bytes", Gauge, 1.0),
+    // ---- Memory ----
+    ("used_memory", "redis_memory_used_bytes", Gauge, 1.0),
+    ("used_memory_rss", "redis_memory_used_rss_bytes", Gauge, 1.0),
+    ("used_memory_peak", "redis_memory_used_peak_bytes", Gauge, 1.0),
+    ("used_memory_overhead", "redis_memory_used_overhead_bytes", Gauge, 1.0),
+    ("used_memory_startup", "redis_memory_used_startup_bytes", Gauge, 1.0),
+    ("used_memory_dataset", "redis_memory_used_dataset_bytes", Gauge, 1.0),
+    ("used_memory_lua", "redis_memory_used_lua_bytes", Gauge, 1.0),
+    ("used_memory_vm_eval", "redis_memory_used_vm_eval_bytes", Gauge, 1.0),
+    ("used_memory_vm_functions", "redis_memory_used_vm_functions_bytes", Gauge, 1.0),
+    ("used_memory_vm_total", "redis_memory_used_vm_total", Gauge, 1.0),
+    ("used_memory_scripts_eval", "redis_memory_used_scripts_eval_bytes", Gauge, 1.0),
+    ("used_memory_scripts", "redis_memory_used_scripts_bytes", Gauge, 1.0),
+    ("used_memory_functions", "redis_memory_used_functions_bytes", Gauge, 1.0),
+    ("number_of_cached_scripts", "redis_number_of_cached_scripts", Gauge, 1.0),
+    ("number_of_functions", "redis_number_of_functions", Gauge, 1.0),
+    ("number_of_libraries", "redis_number_of_libraries", Gauge, 1.0),
+    ("total_system_memory", "redis_total_system_memory_bytes", Gauge, 1.0),
+    ("maxmemory", "redis_memory_max_bytes", Gauge, 1.0),
+    ("maxmemory", "redis_config_maxmemory", Gauge, 1.0),
+    ("maxmemory_effective", "steadfast_memory_data_max_bytes", Gauge, 1.0),
+    ("evict_protection_lifted", "steadfast_evict_protection_lifted", Gauge, 1.0),
+    ("evict_protection_refusing", "steadfast_evict_protection_refusing", Gauge, 1.0),
+    ("used_memory_lock_like", "steadfast_memory_lock_like_bytes", Gauge, 1.0),
+    ("allocator_active", "redis_allocator_active_bytes", Gauge, 1.0),
+    ("allocator_allocated", "redis_allocator_allocated_bytes", Gauge, 1.0),
+    ("allocator_resident", "redis_allocator_resident_bytes", Gauge, 1.0),
+    ("allocator_frag_ratio", "redis_allocator_frag_ratio", Gauge, 1.0),
+    ("allocator_frag_bytes", "redis_allocator_frag_bytes", Gauge, 1.0),
+    ("allocator_rss_ratio", "redis_allocator_rss_ratio", Gauge, 1.0),
+    ("allocator_rss_bytes", "redis_allocator_rss_bytes", Gauge, 1.0),
+    ("mem_fragmentation_ratio", "redis_mem_fragmentation_ratio", Gauge, 1.0),
+    ("mem_fragmentation_bytes", "redis_mem_fragmentation_bytes", Gauge, 1.0),
+    ("mem_not_counted_for_evict", "redis_mem_not_counted_for_eviction_bytes", Gauge, 1.0),
+    ("mem_total_replication_buffers", "redis_mem_total_replication_buffers_bytes", Gauge, 1.0),
+    ("mem_replication_backlog", "redis_mem_replication_backlog_bytes", Gauge, 1.0),
+    ("mem_clients_slaves", "redis_mem_clients_slaves", Gauge, 1.0),
+    ("mem_clients_normal", "redis_mem_clients_normal", Gauge, 1.0),
+    ("mem_cluster_links", "redis_mem_cluster_links_bytes", Gauge, 1.0),
+    ("mem_aof_buffer", "redis_mem_aof_buffer_bytes", Gauge, 1.0),
+    ("active_defrag_running", "redis_active_defrag_running", Gauge, 1.0),
+    ("lazyfree_pending_objects", "redis_lazyfree_pending_objects", Gauge, 1.0),
+    ("lazyfreed_objects", "redis_lazyfreed_objects", Gauge, 1.0),
+    // ---- Persistence ----
+    ("loading", "redis_loading_dump_file", Gauge, 1.0),
+    ("async_loading", "redis_async_loading", Gauge, 1.0),
+    ("rdb_changes_since_last_save", "redis_rdb_changes_since_last_save", Gauge, 1.0),
+    ("rdb_bgsave_in_progress", "redis_rdb_bgsave_in_progress", Gauge, 1.0),
+    ("rdb_last_save_time", "redis_rdb_last_save_timestamp_seconds", Gauge, 1.0),
+    ("rdb_last_bgsave_status", "redis_rdb_last_bgsave_status", Gauge, 1.0),
+    ("rdb_last_bgsave_time_sec", "redis_rdb_last_bgsave_duration_sec", Gauge, 1.0),
+    ("rdb_current_bgsave_time_sec", "redis_rdb_current_bgsave_duration_sec", Gauge, 1.0),
+    ("rdb_saves", "redis_rdb_saves_total", Counter, 1.0),
+    ("rdb_last_cow_size", "redis_rdb_last_cow_size_bytes", Gauge, 1.0),
+    ("aof_enabled", "redis_aof_enabled", Gauge, 1.0),
+    ("aof_rewrite_in_progress", "redis_aof_rewrite_in_progress", Gauge, 1.0),
+    ("aof_rewrite_scheduled", "redis_aof_rewrite_scheduled", Gauge, 1.0),
+    ("aof_last_rewrite_time_sec", "redis_aof_last_rewrite_duration_sec", Gauge, 1.0),
+    ("aof_current_rewrite_time_sec", "redis_aof_current_rewrite_duration_sec", Gauge, 1.0),
+    ("aof_last_bgrewrite_status", "redis_aof_last_bgrewrite_status", Gauge, 1.0),
+    ("aof_last_write_status", "redis_aof_last_write_status", Gauge, 1.0),
+    ("aof_last_cow_size", "redis_aof_last_cow_size_bytes", Gauge, 1.0),
+    ("aof_current_size", "redis_aof_current_size_bytes", Gauge, 1.0),
+    ("aof_base_size", "redis_aof_base_size_bytes", Gauge, 1.0),
+    ("aof_pending_bio_fsync", "redis_aof_pending_bio_fsync", Gauge, 1.0),
+    ("aof_delayed_fsync", "redis_aof_delayed_fsync", Gauge, 1.0),
+    ("snapshot_step_usec_max", "steadfast_snapshot_step_max_seconds", Gauge, MICROSECOND),
+    // ---- Stats ----
+    ("total_connections_received", "redis_connections_received_total", Counter, 1.0),
+    ("rejected_connections", "redis_rejected_connections_total", Counter, 1.0),
+    ("total_commands_processed", "redis_commands_processed_total", Counter, 1.0),
+    ("total_net_input_bytes", "redis_net_input_bytes_total", Counter, 1.0),
+    ("total_net_output_bytes", "redis_net_output_bytes_total", Counter, 1.0),
+    ("expired_keys", "redis_expired_keys_total", Counter, 1.0),
+    ("expired_subkeys", "redis_expired_subkeys_total", Counter, 1.0),
+    ("expired_stale_perc", "redis_expired_stale_percentage", Gauge, 1.0),
+    ("expired_time_cap_reached_count", "redis_expired_time_cap_reached_total", Counter, 1.0),
+    ("evicted_keys", "redis_evicted_keys_total", Counter, 1.0),
+    ("refused_out_of_memory", "steadfast_requests_refused_out_of_memory_total", Counter, 1.0),
+    ("evicted_lock_like_keys", "steadfast_evicted_lock_like_keys_total", Counter, 1.0),
+    ("refused_by_evict_protection", "steadfast_requests_refused_protected_total", Counter, 1.0),
+    ("evicted_clients", "redis_evicted_clients_total", Counter, 1.0),
+    ("evicted_scripts", "redis_evicted_scripts_total", Counter, 1.0),
+    ("total_eviction_exceeded_time", "redis_eviction_exceeded_time_ms_total", Counter, 1.0),
+    ("current_eviction_exceeded_time", "redis_current_eviction_exceeded_time_ms", Gauge, 1.0),
+    ("keyspace_hits", "redis_keyspace_hits_total", Counter, 1.0),
+    ("keyspace_misses", "redis_keyspace_misses_total", Counter, 1.0),
+    ("pubsub_channels", "redis_pubsub_channels", Gauge, 1.0),
+    ("pubsub_patterns", "redis_pubsub_patterns", Gauge, 1.0),
+    ("pubsubshard_channels", "redis_pubsubshard_channels", Gauge, 1.0),
+    ("tracking_total_keys", "redis_tracking_total_keys", Gauge, 1.0),
+    ("tracking_total_items", "redis_tracking_total_items", Gauge, 1.0),
+    ("tracking_total_prefixes", "redis_tracking_total_prefixes", Gauge, 1.0),
+    ("total_error_replies", "redis_total_error_replies", Counter, 1.0),
+    ("unexpected_error_replies", "redis_unexpected_error_replies", Counter, 1.0),
+    ("total_reads_processed", "redis_total_reads_processed", Counter, 1.0),
+    ("total_writes_processed", "redis_total_writes_processed", Counter, 1.0),
+    (
+        "client_query_buffer_limit_disconnections",
+        "redis_client_query_buffer_limit_disconnections_total",
+        Counter,
+        1.0,
+    ),
+    (
+        "client_output_buffer_limit_disconnections",
+        "redis_client_output_buffer_limit_disconnections_total",
+        Counter,
+        1.0,
+    ),
+    ("eventloop_cycles", "redis_eventloop_cycles_total", Counter, 1.0),
+    ("eventloop_duration_sum", "redis_eventloop_duration_sum_usec_total", Counter, 1.0),
+    ("eventloop_duration_cmd_sum", "redis_eventloop_duration_cmd_sum_usec_total", Counter, 1.0),
+    ("acl_access_denied_auth", "redis_acl_access_denied_auth_total", Counter, 1.0),
+    ("acl_access_denied_cmd", "redis_acl_access_denied_cmd_total", Counter, 1.0),
+    ("acl_access_denied_key", "redis_acl_access_denied_key_total", Counter, 1.0),
+    ("acl_access_denied_channel", "redis_acl_access_denied_channel_total", Counter, 1.0),
+    ("requests_too_late", "steadfast_requests_too_late_total", Counter, 1.0),
+    ("contained_panics", "steadfast_contained_panics_total", Counter, 1.0),
+    ("scrub_rounds", "steadfast_memory_scrub_rounds_total", Counter, 1.0),
+    // ---- Replication and Cluster ----
+    ("connected_slaves", "redis_connected_slaves", Gauge, 1.0),
+    ("master_repl_offset", "redis_master_repl_offset", Gauge, 1.0),
+    ("second_repl_offset", "redis_second_repl_offset", Gauge, 1.0),
+    ("repl_backlog_active", "redis_repl_backlog_is_active", Gauge, 1.0),
+    ("repl_backlog_size", "redis_replication_backlog_bytes", Gauge, 1.0),
+    ("repl_backlog_first_byte_offset", "redis_repl_backlog_first_byte_offset", Gauge, 1.0),
+    ("repl_backlog_histlen", "redis_repl_backlog_history_bytes", Gauge, 1.0),
+    ("cluster_enabled", "redis_cluster_enabled", Gauge, 1.0),
+    ("disk_scrub_rounds", "steadfast_disk_scrub_rounds_total", Counter, 1.0),
+    // ---- CPU ----
+    ("used_cpu_sys", "redis_cpu_sys_seconds_total", Counter, 1.0),
+    ("used_cpu_user", "redis_cpu_user_seconds_total", Counter, 1.0),
+    ("used_cpu_sys_children", "redis_cpu_sys_children_seconds_total", Counter, 1.0),
+    ("used_cpu_user_children", "redis_cpu_user_children_seconds_total", Counter, 1.0),
+    ("used_cpu_sys_main_thread", "redis_cpu_sys_main_thread_seconds_total", Counter, 1.0),
+    ("used_cpu_user_main_thread", "redis_cpu_user_main_thread_seconds_total", Counter, 1.0),
+];
+
+/// Fields that there are many of, such as `db0:keys=1,expires=0`: how their names begin, the label that tells them apart, and what of the
+/// name is its value.
+struct Group {
+    begins: &'static str,
+    label: &'static str,
+    whole_name: bool,
+    parts: &'static [Row],
+}
+
+const GROUPS: &[Group] = &[
+    Group {
+        begins: "cmdstat_",
+        label: "cmd",
+        whole_name: false,
+        parts: &[
+            ("calls", "redis_commands_total", Counter, 1.0),
+            ("usec", "redis_commands_duration_seconds_total", Counter, MICROSECOND),
+            ("rejected_calls", "redis_commands_rejected_calls_total", Counter, 1.0),
+            ("failed_calls", "redis_commands_failed_calls_total", Counter, 1.0),
+        ],
+    },
+    Group {
+        begins: "errorstat_",
+        label: "err",
+        whole_name: false,
+        parts: &[("count", "redis_errors_total", Counter, 1.0)],
+    },
+    Group {
+        begins: "db",
+        label: "db",
+        whole_name: true,
+        parts: &[
+            ("keys", "redis_db_keys", Gauge, 1.0),
+            ("expires", "redis_db_keys_expiring", Gauge, 1.0),
+            ("avg_ttl", "redis_db_avg_ttl_seconds", Gauge, 1e-3),
+            ("subexpiry", "redis_db_keys_with_expiring_items", Gauge, 1.0),
+        ],
+    },
+];
+
+/// What redis_exporter tells in the labels of `redis_instance_info`.
+const INSTANCE: [&str; 10] = [
+    "role",
+    "redis_version",
+    "redis_build_id",
+    "redis_mode",
+    "os",
+    "maxmemory_policy",
+    "tcp_port",
+    "run_id",
+    "process_id",
+    "master_replid",
+];
+
+/// Adds what INFO tells.
+pub(in crate::http) fn add(families: &mut Families, info: &str) {
+    let lines: BTreeMap<&str, &str> =
+        info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
+    for (field, name, kind, scale) in FIELDS {
+        if let Some(value) = lines.get(field).and_then(|value| number(value)) {
+            families.put(name, *kind, &format!("{field} of INFO"), &[], value * scale);
+        }
+    }
+    for Group { begins, label, whole_name, parts } in GROUPS {
+        for (field, value) in &lines {
+            let Some(own) = field.strip_prefix(begins) else { continue };
+            let told_by = if *whole_name { field } else { own };
+            let told: BTreeMap<&str, &str> =
+                value.split(',').filter_map(|part| part.split_once('=')).collect();
+            for (part, name, kind, scale) in *parts {
+                if let Some(value) = told.get(part).and_then(|value| number(value)) {
+                    let help = format!("{part} in the lines {begins}... of INFO");
+                    families.put(name, *kind, &help, &[(label, told_by)], value * scale);
+                }
+            }
+        }
+    }
+    let labels = INSTANCE.map(|name| (name, lines.get(name).copied().unwrap_or_default()));
+    families.put("redis_instance_info", Gauge, "What this server is", &labels, 1.0);
+}
+
+fn number(value: &str) -> Option<f64> {
+    match value {
+        "ok" => Some(1.0),
+        "err" | "fail" => Some(0.0),
+        number => number.parse().ok().filter(|number: &f64| number.is_finite()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::exposition::Format;
+    use super::*;
+
+    /// Lines of each kind become what redis_exporter makes of them; others are left alone.
+    #[test]
+    fn lines_become_metrics() {
+        let info = "# Server\r\nredis_version:7.4.1\r\nused_memory:1024\r\nused_memory_human:1K\r\n\
+            aof_last_write_status:ok\r\nmaxclients:5\r\n# Commandstats\r\n\
+            cmdstat_get:calls=21,usec=1500000,usec_per_call=8.33,rejected_calls=1,failed_calls=0\r\n\
+            cmdstat_config|get:calls=2,usec=0,usec_per_call=0.00\r\nerrorstat_ERR:count=4\r\n\
+            db0:keys=3,expires=1,avg_ttl=2500,subexpiry=0\r\ndb15:keys=1,expires=0\r\n";
+        let mut families = Families::default();
+        add(&mut families, info);
+        let text = families.write(Format::Prometheus);
+        for line in [
+            "redis_memory_used_bytes 1024",
+            "redis_aof_last_write_status 1",
+            "redis_max_clients 5",
+            "redis_config_maxclients 5",
+            "redis_commands_total{cmd=\"get\"} 21",
+            "redis_commands_total{cmd=\"config|get\"} 2",
+            "redis_commands_duration_seconds_total{cmd=\"get\"} 1.5",
+            "redis_commands_rejected_calls_total{cmd=\"get\"} 1",
+            "redis_errors_total{err=\"ERR\"} 4",
+            "redis_db_keys{db=\"db0\"} 3",
+            "redis_db_keys{db=\"db15\"} 1",
+            "redis_db_avg_ttl_seconds{db=\"db0\"} 2.5",
+        ] {
+            assert!(text.lines().any(|own| own == line), "{line} is not in\n{text}");
+        }
+        assert!(text.contains("redis_instance_info{role=\"\",redis_version=\"7.4.1\","), "{text}");
+        assert!(!text.contains("1K"), "{text}");
+    }
+
+    /// No metric has two rows: it would have one series twice.
+    #[test]
+    fn names_are_given_once() {
+        let parts = GROUPS.iter().flat_map(|group| group.parts);
+        let mut names: Vec<&str> = FIELDS.iter().chain(parts).map(|row| row.1).collect();
+        let all = names.len();
+        names.sort_unstable();
+        names.dedup();
+        assert_eq!(names.len(), all);
+    }
+}

@@ -1,0 +1,47 @@
+//! The operating system: real disk, network, TLS, clocks, memory allocation and logging.
+//!
+//! The ports of `replication` on the real outside: files, TCP by tokio, the system's clocks.
+
+mod allocator;
+mod apply_tracker;
+mod clients;
+mod clock;
+#[cfg(target_os = "linux")]
+mod dir_watch;
+mod direct;
+mod disk;
+mod entropy;
+mod limits;
+pub mod logging;
+mod net;
+mod null_disk;
+mod pid_file;
+mod private_files;
+mod process;
+mod service;
+mod spill;
+mod title;
+mod tls;
+mod unix_socket;
+mod watchdog;
+
+pub use allocator::set_up_allocator;
+pub use apply_tracker::ApplyTracker;
+pub use clients::ClientNet;
+pub use clock::SystemClock;
+pub use disk::{FileDisk, OpenedFile};
+pub use entropy::{draw_entropy, fill_entropy};
+pub use limits::{fit_open_files, learn_memory_limit};
+pub(crate) use net::TokioNet;
+pub use null_disk::{NullDisk, NullFile};
+pub use pid_file::PidFile;
+pub use private_files::create_private_file;
+pub use private_files::make_directory_private;
+pub(crate) use private_files::{create_private_directory, create_replacement, private_file};
+pub use process::SystemProcess;
+pub use service::{answer_parent, daemonize};
+pub use spill::SpillingAllocator;
+pub use title::set_process_title;
+pub use tls::certificates::Credentials;
+pub use tls::peer::PeerNet;
+pub use watchdog::stop_signal;

@@ -1,0 +1,88 @@
+//! Keeps data and passwords on disk from other users of the machine.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::Path;
+
+use rustix::process::geteuid;
+
+/// The permissions of a new data directory.
+pub(super) const DIRECTORY_MODE: u32 = 0o700;
+const FILE_MODE: u32 = 0o600;
+const PERMISSION_BITS: u32 = 0o7777;
+const GROUP_AND_OTHERS: u32 = 0o077;
+/// Lets other users reach a Unix socket in the directory.
+const SEARCH: u32 = 0o011;
+/// Marks a directory that users share, such as /tmp.
+const STICKY: u32 = 0o1000;
+/// A directory with any other subdirectory, such as a home directory, is not only a data directory.
+const EXPECTED_SUBDIRECTORIES: [&str; 2] = ["appendonlydir", "lost+found"];
+
+/// Options that open a file for writing. If they create the file, only its owner can read it.
+pub(crate) fn private_file() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).mode(FILE_MODE);
+    options
+}
+
+/// Creates an empty file that only its owner can read. A file of that name is removed first, because it would keep its permissions.
+pub fn create_private_file(path: &Path) -> io::Result<File> {
+    let _ = fs::remove_file(path); // usually there is none, and one that stays makes the next step fail
+    private_file().create_new(true).open(path)
+}
+
+/// Creates a directory that only its owner can use, unless it exists.
+pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
+}
+
+/// Creates the file `new`, which is to replace `original`, with the group and the permissions of the original.
+pub(crate) fn create_replacement(new: &Path, original: &Path) -> io::Result<File> {
+    let file = private_file().create(true).truncate(true).open(new)?;
+    // Without the original's group, its permissions would admit different users.
+    if let Ok(original) = fs::metadata(original)
+        && fchown(&file, None, Some(original.gid())).is_ok()
+    {
+        file.set_permissions(original.permissions())?;
+    }
+    Ok(file)
+}
+
+/// Removes the permissions of other users from an existing data directory. A directory that belongs to another user or has other uses
+/// stays as it is; the node's files in it are private anyway. `unix_socket` is the path of the node's socket, or empty.
+pub fn make_directory_private(directory: &Path, unix_socket: &Path) {
+    let shown = directory.display();
+    match restrict(directory, unix_socket) {
+        Ok(true) => {}
+        Ok(false) => tracing::info!(
+            "other users can list the data directory {shown}, which is shared or belongs to another user. This node's files in it are private"
+        ),
+        Err(error) => tracing::warn!(
+            "cannot make the data directory {shown} private: {error}. Check that other users cannot read the files in it"
+        ),
+    }
+}
+
+/// Returns whether the directory is private now.
+fn restrict(directory: &Path, unix_socket: &Path) -> io::Result<bool> {
+    let (metadata, directory) = (fs::metadata(directory)?, directory.canonicalize()?);
+    let socket_folder =
+        unix_socket.parent().and_then(|it| Path::new(".").join(it).canonicalize().ok());
+    let holds_socket = socket_folder.is_some_and(|folder| folder.starts_with(&directory));
+    let removed = if holds_socket { GROUP_AND_OTHERS & !SEARCH } else { GROUP_AND_OTHERS };
+    let mode = metadata.mode() & PERMISSION_BITS;
+    if mode & removed == 0 {
+        return Ok(true);
+    }
+    let has_other_uses = fs::read_dir(&directory)?.flatten().any(|entry| {
+        let is_expected = EXPECTED_SUBDIRECTORIES.iter().any(|name| entry.file_name() == *name);
+        !is_expected && entry.file_type().is_ok_and(|kind| kind.is_dir())
+    });
+    if metadata.uid() != geteuid().as_raw() || mode & STICKY != 0 || has_other_uses {
+        return Ok(false);
+    }
+    fs::set_permissions(&directory, Permissions::from_mode(mode & !removed))?;
+    tracing::info!("removed the permissions of other users from {}", directory.display());
+    Ok(true)
+}

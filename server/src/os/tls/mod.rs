@@ -1,0 +1,6 @@
+//! TLS for clients and peers: certificates, their verification, and handshakes.
+
+pub(super) mod acceptor;
+pub(super) mod certificates;
+pub(super) mod peer;
+mod verifier;

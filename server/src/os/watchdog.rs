@@ -1,0 +1,127 @@
+//! A thread that watches the event loop. It logs an entry that takes long to apply, and ends the process after SIGTERM or SIGINT if the
+//! event loop is too busy applying entries to shut down. Ending the process loses nothing: every acknowledged write is in the log.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::apply_tracker::Position;
+use crate::ports::StopCause;
+
+/// The watchdog counts its own ticks rather than reading a clock, so that time in which the whole process was paused does not count.
+const TICK: Duration = Duration::from_secs(1);
+/// An entry is logged when it has run for this many ticks, and again at the second interval.
+const SLOW_TICKS: u64 = 3;
+const REPEAT_TICKS: u64 = 60;
+/// Ticks after a signal until the process is ended: if the current entry is slow, and if any entry is being applied. `docker stop` kills
+/// the process after ten seconds.
+const EXIT_TICKS_IF_SLOW: u64 = 2;
+const EXIT_TICKS: u64 = 8;
+
+static HAS_RECEIVED_SIGNAL: AtomicBool = AtomicBool::new(false);
+/// The first request to stop the process.
+pub(super) static STOP_CAUSE: OnceLock<StopCause> = OnceLock::new();
+
+/// Whether the watchdog has received SIGTERM or SIGINT.
+pub(super) fn has_received_signal() -> bool {
+    HAS_RECEIVED_SIGNAL.load(Ordering::Relaxed)
+}
+
+struct StopSignals([Signal; 2]);
+
+impl StopSignals {
+    fn listen() -> io::Result<Self> {
+        Ok(Self([signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]))
+    }
+
+    async fn receive(&mut self) {
+        let [terminate, interrupt] = &mut self.0;
+        let cause = tokio::select! {
+            biased; // both signals stop the node
+            _ = terminate.recv() => StopCause::Terminate,
+            _ = interrupt.recv() => StopCause::Interrupt,
+        };
+        STOP_CAUSE.get_or_init(|| cause);
+    }
+}
+
+/// Starts the watchdog for the node in the data directory `dir`, and resolves at SIGTERM or SIGINT.
+pub async fn stop_signal(dir: PathBuf) {
+    // Both listeners are created together. A signal that only the watchdog received would not stop the node.
+    let (Ok(mut signals), Ok(watched)) = (StopSignals::listen(), StopSignals::listen()) else {
+        return std::future::pending().await;
+    };
+    if let Err(error) = crate::run::thread("steadfast-watch", move || watch(watched, dir)) {
+        tracing::warn!("{error} The node runs without reporting slow log entries.");
+    }
+    signals.receive().await;
+    tracing::info!("asked to stop: finishing what is under way");
+}
+
+async fn watch(mut signals: StopSignals, dir: PathBuf) {
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut entry, mut ticks_since_signal) = (EntryTimer::default(), None);
+    loop {
+        tokio::select! {
+            biased; // a tick that is due still comes next
+            () = signals.receive(), if ticks_since_signal.is_none() => {
+                HAS_RECEIVED_SIGNAL.store(true, Ordering::Relaxed);
+                ticks_since_signal = Some(0);
+                continue;
+            }
+            _ = ticks.tick() => {}
+        }
+        let position = Position::current();
+        entry.tick(position.as_ref(), &dir);
+        ticks_since_signal = ticks_since_signal.map(|ticks| ticks + 1);
+        let exit_ticks = if entry.is_slow() { EXIT_TICKS_IF_SLOW } else { EXIT_TICKS };
+        if let Some(position) = position.filter(|_| ticks_since_signal >= Some(exit_ticks)) {
+            tracing::error!(
+                "asked to stop while applying {position}: exiting without waiting for it. No acknowledged write is lost, and the next start \
+                 applies the entry again."
+            );
+            std::process::exit(1);
+        }
+    }
+}
+
+/// Counts the ticks for which the event loop has been applying the same entry.
+#[derive(Default)]
+struct EntryTimer {
+    index: Option<u64>,
+    ticks: u64,
+}
+
+impl EntryTimer {
+    const fn is_slow(&self) -> bool {
+        self.ticks >= SLOW_TICKS
+    }
+
+    fn tick(&mut self, position: Option<&Position>, dir: &Path) {
+        let Some(position) = position.filter(|position| Some(position.index) == self.index) else {
+            if let Some(index) = self.index.filter(|_| self.is_slow()) {
+                tracing::warn!(
+                    "log entry {index} was applied after about {} seconds: do not skip it",
+                    self.ticks
+                );
+            }
+            *self = Self { index: position.map(|position| position.index), ticks: 0 };
+            return;
+        };
+        self.ticks += 1;
+        if self.ticks % REPEAT_TICKS == SLOW_TICKS {
+            tracing::warn!(
+                "still applying {position} after {} seconds. This node runs no other command until the entry is applied, and a restart would \
+                 only begin it again. Wait if you can. Only if it never finishes, {}",
+                self.ticks,
+                position.how_to_skip(dir)
+            );
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! Which RDB and append-only files in the data directory this node knows, by their content. A start tells from this whether somebody has
+//! put another `dump.rdb` there (`import/conflict.rs`). See `docs/decisions/2026-12-26-dump-rdb-is-written-and-recognized.md`.
+//!
+//! The list is the text file `redis-files`, with one line per file: `status length checksum name`.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use steadfast_core::rdb::crc64;
+
+use super::folder::Names;
+use super::version::Version;
+use crate::os::private_file;
+
+const LIST: &str = "redis-files";
+/// Bytes that are read at each end of an append-only file. Such a file only grows.
+const END_BYTES: usize = 4096;
+/// The names of a node's own files begin with one of these. Those names never contain `.rdb`.
+const RESERVED_PREFIXES: [&str; 11] = [
+    "end-of-log",
+    "import-under-way",
+    "lock",
+    "log-",
+    "meta",
+    "origin",
+    LIST,
+    "replay-position",
+    "reserve",
+    "snapshot-",
+    "spare",
+];
+/// The storage takes every file whose name begins with one of these for its own, whatever follows.
+const ALWAYS_RESERVED_PREFIXES: [&str; 3] = ["adopted-", "damaged-", "replaced-"];
+
+/// Whether a node could take a file of this name for one of its own, and overwrite or delete it.
+pub fn is_reserved_name(name: &str) -> bool {
+    let extension = Path::new(name).extension().unwrap_or_default();
+    let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(*prefix));
+    extension == "part"
+        || has_prefix(&ALWAYS_RESERVED_PREFIXES)
+        || has_prefix(&RESERVED_PREFIXES) && !name.contains(".rdb")
+}
+
+/// Identifies the content of a file, whatever its date.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fingerprint {
+    length: u64,
+    checksum: u64,
+}
+
+impl Fingerprint {
+    /// The fingerprint of an RDB file of this length that ends with this checksum.
+    pub const fn new(length: u64, checksum: u64) -> Self {
+        Self { length, checksum }
+    }
+
+    /// Reads an RDB file's fingerprint. Only a file without a checksum is read in full.
+    ///
+    /// # Errors
+    /// The file can't be read.
+    pub fn of_rdb(path: &Path) -> io::Result<Self> {
+        let mut file = File::open(path)?;
+        let (length, mut head, mut tail) = (file.metadata()?.len(), [0; 9], [0; 8]);
+        file.read_at(&mut head, 0)?;
+        file.read_at(&mut tail, length.saturating_sub(8))?;
+        if Version::of_file(&head).is_some_and(Version::has_checksum) && tail != [0; 8] {
+            return Ok(Self::new(length, u64::from_le_bytes(tail)));
+        }
+        let (mut checksum, mut buffer) = (0, vec![0; 64 << 10]);
+        while let read @ 1.. = file.read(&mut buffer)? {
+            checksum = crc64(checksum, &buffer[..read]);
+        }
+        Ok(Self::new(length, checksum))
+    }
+
+    fn of_append_only(path: &Path) -> io::Result<Self> {
+        let file = File::open(path)?;
+        let (length, mut checksum, mut end) = (file.metadata()?.len(), 0, [0; END_BYTES]);
+        for at in [0, length.saturating_sub(END_BYTES as u64)] {
+            let read = file.read_at(&mut end, at)?;
+            checksum = crc64(checksum, &end[..read]);
+        }
+        Ok(Self::new(length, checksum))
+    }
+}
+
+/// How a node knows a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileStatus {
+    /// It is the last one that the node wrote under this name.
+    Saved,
+    /// The node has imported it.
+    Imported,
+    /// The operator has chosen the node's own data instead.
+    Skipped,
+    /// It was about to become `Saved` or `Imported`. This covers a crash between two steps that can't be atomic.
+    Pending,
+    /// The node did not write it, and has replaced it. An archive of the running node may still hold it.
+    Replaced,
+}
+
+const STATUS_NAMES: [(&str, FileStatus); 5] = [
+    ("saved", FileStatus::Saved),
+    ("imported", FileStatus::Imported),
+    ("skipped", FileStatus::Skipped),
+    ("pending", FileStatus::Pending),
+    ("replaced", FileStatus::Replaced),
+];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Line {
+    status: FileStatus,
+    fingerprint: Fingerprint,
+    /// Relative to the data directory.
+    name: String,
+}
+
+impl Line {
+    fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.splitn(4, ' ');
+        let status = fields.next()?;
+        let (_, status) = *STATUS_NAMES.iter().find(|(name, _)| *name == status)?;
+        let length = fields.next()?.parse().ok()?;
+        let fingerprint = Fingerprint::new(length, u64::from_str_radix(fields.next()?, 16).ok()?);
+        Some(Self { status, fingerprint, name: fields.next()?.to_owned() })
+    }
+
+    fn text(&self) -> String {
+        let status = STATUS_NAMES.iter().find(|(_, status)| *status == self.status);
+        let Fingerprint { length, checksum } = self.fingerprint;
+        format!("{} {length} {checksum:016x} {}\n", status.map_or("", |(name, _)| name), self.name)
+    }
+}
+
+/// The list of known files of one data directory.
+#[derive(Debug)]
+pub struct KnownFiles {
+    dir: PathBuf,
+    /// The open directory, for syncing it. Opening it again would look like a backup that begins (`os/dir_watch.rs`). `None` on a node
+    /// without persistence, which never writes the list.
+    handle: Option<File>,
+    lines: Vec<Line>,
+}
+
+impl KnownFiles {
+    /// Reads the list. One that is missing or unreadable is empty, so that at worst the operator is asked about a file again.
+    pub fn read(dir: &Path, handle: Option<File>) -> Self {
+        let text = fs::read_to_string(dir.join(LIST)).unwrap_or_default();
+        Self { dir: dir.to_owned(), handle, lines: text.lines().filter_map(Line::parse).collect() }
+    }
+
+    /// The data directory.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Whether this process writes the list. If not, it has no persistence, and the list is that of a durable node in the same directory.
+    pub const fn is_own(&self) -> bool {
+        self.handle.is_some()
+    }
+
+    /// The status of the RDB file `name` as it is now. `None` if it is unknown, or can't be read.
+    pub fn rdb_status(&self, name: &str) -> Option<FileStatus> {
+        self.status(name, Fingerprint::of_rdb(&self.dir.join(name)).ok()?)
+    }
+
+    fn status(&self, name: &str, fingerprint: Fingerprint) -> Option<FileStatus> {
+        let is_same = |line: &&Line| line.name == name && line.fingerprint == fingerprint;
+        self.lines.iter().rfind(is_same).map(|line| line.status)
+    }
+
+    /// The append-only files and manifests in the directory, each with its status.
+    pub fn append_only_files(&self, names: &Names) -> Vec<(PathBuf, Option<FileStatus>)> {
+        let with_status = |(name, fingerprint): (String, Fingerprint)| {
+            (self.dir.join(&name), self.status(&name, fingerprint))
+        };
+        self.present_append_only(names).into_iter().map(with_status).collect()
+    }
+
+    fn present_append_only(&self, names: &Names) -> Vec<(String, Fingerprint)> {
+        let entries = fs::read_dir(self.dir.join(&names.folder)).into_iter().flatten().flatten();
+        let inner =
+            |entry: fs::DirEntry| format!("{}/{}", names.folder, entry.file_name().display());
+        let mut all: Vec<String> = entries.map(inner).chain([names.aof.clone()]).collect();
+        all.sort();
+        let read =
+            |name: String| Some((Fingerprint::of_append_only(&self.dir.join(&name)).ok()?, name));
+        all.into_iter().filter_map(read).map(|(fingerprint, name)| (name, fingerprint)).collect()
+    }
+
+    /// Records the RDB file and the append-only files that are in the directory now. `status` gets a file's present status, if it has one,
+    /// and returns its new one. Files that are gone are forgotten. The list is durable when this returns.
+    ///
+    /// # Errors
+    /// The list can't be written.
+    pub fn record_present(
+        &mut self,
+        names: &Names,
+        status: impl Fn(Option<FileStatus>) -> FileStatus,
+    ) -> io::Result<()> {
+        let mut present = self.present_append_only(names);
+        let rdb = Fingerprint::of_rdb(&self.dir.join(&names.rdb)).ok();
+        present.extend(rdb.map(|fingerprint| (names.rdb.clone(), fingerprint)));
+        let is_other = |line: &&Line| {
+            present.iter().all(|(name, _)| *name != line.name)
+                && self.dir.join(&line.name).is_file()
+        };
+        let mut lines: Vec<Line> = self.lines.iter().filter(is_other).cloned().collect();
+        for (name, fingerprint) in present {
+            lines.push(Line { status: status(self.status(&name, fingerprint)), fingerprint, name });
+        }
+        self.store(lines)
+    }
+
+    /// Renames `written`, a synced RDB file, to `name`. Whenever the process ends, the list names the file that then has that name. A node
+    /// without persistence only renames the file.
+    ///
+    /// # Errors
+    /// The list can't be written or the file can't be renamed, and the old file is still in place. Or the directory can't be synced.
+    pub fn install(
+        &mut self,
+        written: &Path,
+        name: &str,
+        fingerprint: Fingerprint,
+    ) -> io::Result<()> {
+        if !self.is_own() {
+            fs::rename(written, self.dir.join(name))?;
+            return self.sync_directory();
+        }
+        let line = |status| Line { status, fingerprint, name: name.to_owned() };
+        let mut lines = self.lines.clone();
+        lines.retain(|old| *old != line(FileStatus::Pending));
+        lines.push(line(FileStatus::Pending));
+        self.store(lines.clone())?;
+        fs::rename(written, self.dir.join(name))?;
+        self.sync_directory()?;
+
+        let is_own = |old: &Line| matches!(old.status, FileStatus::Saved | FileStatus::Pending);
+        let foreign = lines.iter().rfind(|old| old.name == name && !is_own(old));
+        let foreign = foreign.map(|old| Line { status: FileStatus::Replaced, ..old.clone() });
+        lines.retain(|old| old.name != name);
+        lines.extend(foreign.into_iter().chain([line(FileStatus::Saved)]));
+        if let Err(error) = self.store(lines) {
+            tracing::warn!(
+                "cannot update {}: {error}. {name} has been saved",
+                self.dir.join(LIST).display()
+            );
+        }
+        Ok(())
+    }
+
+    fn store(&mut self, lines: Vec<Line>) -> io::Result<()> {
+        if self.handle.is_some() && lines != self.lines {
+            let new = self.dir.join(format!("{LIST}.new"));
+            let mut file = private_file().create(true).truncate(true).open(&new)?;
+            file.write_all(lines.iter().map(Line::text).collect::<String>().as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&new, self.dir.join(LIST))?;
+            self.sync_directory()?;
+        }
+        self.lines = lines;
+        Ok(())
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        self.handle.as_ref().map_or_else(|| File::open(&self.dir)?.sync_all(), File::sync_all)
+    }
+}

@@ -1,0 +1,161 @@
+//! Runs read-only scripts as reads. Such a script waits in its client's reply queue like any other read, until the state has reached its
+//! read index. The state machine then runs it without a log entry.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::commands::{CommandSpec, resolve};
+use steadfast_core::entry;
+use steadfast_core::machine::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
+use steadfast_core::script::report::ScriptReport;
+use steadfast_core::state::local::tracking::Touched;
+use steadfast_core::state::pubsub::Subscriber;
+use steadfast_replication::ports::Clock;
+
+use crate::client::Client;
+use crate::errors;
+use crate::event_loop::Shell;
+use crate::event_loop::auth::UserName;
+use crate::event_loop::busy::monitored;
+use crate::stats::{Finished, Running};
+
+const REPLACED_DURING_PAUSE: ReplyError = ReplyError::fixed(
+    "TRYAGAIN the script was replaced by one that may write, and writes are paused; it was not run. Send it again",
+);
+
+impl<C: Clock> Shell<C> {
+    /// Runs the script at the head of a client's reply queue at log time `clock`. Returns whether it was answered.
+    pub(crate) fn run_script_read(&mut self, client: &Rc<Client>, clock: UnixMillis) -> bool {
+        let mut line = client.line.borrow_mut();
+        let Some(read) = line.head_read() else { return false };
+        let (db, user, tracks_keys) = (read.db, read.user.clone(), read.is_kept);
+        // The command may be large, so it is moved out and back rather than copied.
+        let command = std::mem::take(&mut read.command);
+        drop(line);
+        let argv = command.first();
+        let spec = resolve(&argv).expect("the command was resolved when it arrived");
+        let began = self.clock.monotonic();
+        let caller = Subscriber { node: self.origin.node, client: client.id };
+        let seed = self.figures.read_seed();
+        let read = ScriptRead { spec, argv: &argv, db, clock, seed, caller, by: None };
+        let outcome = self.read_script(client, &read, &user, tracks_keys);
+        if let ScriptReadOutcome::Done(script) = &outcome {
+            self.record_script(client, &read, script, began);
+        }
+        let applied = self.machine.applied_index();
+        if let Some(read) = client.line.borrow_mut().head_read() {
+            read.command = command;
+            if matches!(outcome, ScriptReadOutcome::AwaitStamp(_)) {
+                read.index = Some(applied + 1); // another run in the same state would be wasted
+            }
+        }
+        match outcome {
+            ScriptReadOutcome::Done(FinishedScript { reply, touched, denials, .. }) => {
+                self.note_denials(denials);
+                let is_answered = answer_head(client, applied, reply);
+                if is_answered && tracks_keys {
+                    self.remember_script_reads(client, &touched);
+                }
+                is_answered
+            }
+            ScriptReadOutcome::AwaitStamp(stamp) => {
+                self.await_tick(client, stamp, clock);
+                false
+            }
+            ScriptReadOutcome::MayWrite => self.propose_script(client, spec),
+        }
+    }
+
+    fn read_script(
+        &mut self,
+        client: &Client,
+        read: &ScriptRead<'_>,
+        user: &UserName,
+        tracks_keys: bool,
+    ) -> ScriptReadOutcome {
+        self.machine.hear_scripts(!self.activity.monitors.is_empty());
+        self.machine.limit_reads(self.budget.read_bytes());
+        self.machine.look_away(client.session.borrow().no_touch);
+        let read = ScriptRead { by: Some(self.config.by(user)), ..*read };
+        let mut surroundings = monitored!(self, Some(client.id));
+        let outcome = self.machine.read_script(&read, tracks_keys, &mut surroundings);
+        let kill_error = surroundings.into_kill_error();
+        self.machine.look_away(false);
+        self.end_busy();
+        match (outcome, kill_error) {
+            // A script that was killed must not run again.
+            (ScriptReadOutcome::AwaitStamp(_), Some(error)) => {
+                ScriptReadOutcome::Done(FinishedScript {
+                    reply: Reply::Error(error),
+                    report: ScriptReport::default(),
+                    touched: Touched::default(),
+                    denials: Vec::new(),
+                })
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    /// Records a script in the statistics, the slow log and the node's log, and shows it to monitors.
+    fn record_script(
+        &mut self,
+        client: &Client,
+        read: &ScriptRead<'_>,
+        script: &FinishedScript,
+        began: Duration,
+    ) {
+        let (now, limits) = (self.clock.monotonic(), self.config.output_limits);
+        if let Reply::Error(error) = &script.reply {
+            self.activity.commands.note_error(error);
+        }
+        let finished = Finished {
+            command: Running { name: read.spec.name, flags: read.spec.flags },
+            argv: read.argv,
+            db: read.db,
+            took: now.saturating_sub(began),
+            has_failed: matches!(script.reply, Reply::Error(_)),
+        };
+        self.activity.finish(client, &finished, now, limits);
+        self.activity.report_script(&script.report, now, limits);
+    }
+
+    /// Sends the script at the head of the reply queue through the log, because it was replaced or flushed while it waited. No later write
+    /// of its connection has been proposed, as that would have taken the script along. Returns whether it was answered with an error.
+    fn propose_script(&mut self, client: &Rc<Client>, spec: &CommandSpec) -> bool {
+        let admitted = if self.closing {
+            Err(errors::shutting_down())
+        } else if self.pause.is_some() {
+            Err(REPLACED_DURING_PAUSE)
+        } else {
+            self.admit_write(spec.name)
+        };
+        if let Err(error) = admitted {
+            self.activity.refuse(Some(spec.name), &error);
+            return answer_head(client, self.machine.applied_index(), Reply::Error(error));
+        }
+        let (deadline, applied) = (self.deadline(), self.machine.last_stamp().time);
+        client.line.borrow_mut().batch_head_read(|ticket, read| {
+            self.batches.push(deadline, (Rc::clone(client), ticket), |open| {
+                self.config.encode_as(
+                    open,
+                    &read.user,
+                    read.credential.provisional(applied),
+                    |open| {
+                        let argv = read.command.first();
+                        entry::push_command(open, client.id, UnixMillis(0), read.db as u16, &argv);
+                    },
+                );
+            });
+        });
+        self.wakes.flush.notify_one();
+        false
+    }
+}
+
+/// Answers the read at the head of the reply queue. Returns false if the reply must wait for memory; the read then runs again.
+fn answer_head(client: &Client, applied: u64, reply: Reply<'_>) -> bool {
+    client.line.borrow_mut().run_head(applied, |_| Some(reply))
+}
