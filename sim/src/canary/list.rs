@@ -4,7 +4,7 @@
 use steadfast_core::base::canary::Canary;
 
 use super::{
-    COVERAGE, Entry, Planted, TWINS, clients, clocks, copies, disk, fields, memory, messages,
+    COVERAGE, Entry, Planted, TWINS, client_cache, clients, clocks, disk, fields, memory, messages,
     queues, settings, snapshots, streams,
 };
 
@@ -696,8 +696,8 @@ pub const ALL: &[Entry] = &[
     messages::ENDS_UNTOLD,
     messages::PATTERNS_UNCOUNTED,
     messages::SUBSCRIPTIONS_OUTLIVE,
-    copies::ENDS_KEEP_COPIES,
-    copies::OUTLIVE_STATE,
+    client_cache::ENDS_KEEP_COPIES,
+    client_cache::OUTLIVE_STATE,
     queues::LAST_IN_FIRST_OUT,
     queues::SERVED_TWICE,
     queues::WAKE_UP_LOST,

@@ -4,12 +4,12 @@
 use steadfast_core::base::canary::{self, Canary};
 
 mod begin;
+mod checkers;
+mod client_cache;
 mod clients;
 mod clocks;
-mod copies;
 mod disk;
 mod fields;
-mod judges;
 mod list;
 mod memory;
 mod messages;
@@ -18,7 +18,7 @@ mod settings;
 mod snapshots;
 mod streams;
 
-pub use judges::{JUDGES, Judge};
+pub use checkers::{JUDGES, Judge};
 pub use list::ALL;
 
 /// A planted bug.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::check::Violation;
 use crate::check::log_time::real_ms;
 use crate::check::silence::{Absence, absences};
-use crate::history::{Direction, Outcome};
+use crate::client::history::{Direction, Outcome};
+use crate::client::value::Value;
 use crate::trace::Event;
-use crate::value::Value;
 
 /// A node that is gone without a word may still be named for so long: until its stream is found silent, and its time as the leader is over.
 const GONE_KNOWN_AFTER: Duration = Duration::from_secs(3);
@@ -63,8 +63,8 @@ fn named(direction: &Direction) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::value::argv;
     use crate::trace::{What, Who};
-    use crate::value::argv;
 
     fn bulk(text: &str) -> Value {
         Value::Bulk(text.as_bytes().to_vec())

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use super::corruption::Corruption;
+use super::observer::Evidence;
 use crate::check::Violation;
-use crate::corruption::Corruption;
-use crate::evidence::Evidence;
-use crate::history::{Operation, Outcome};
+use crate::client::history::{Operation, Outcome};
 
 /// Part of the errors that a diverged node answers.
 const DIVERGED: &str = "data has diverged";

@@ -11,8 +11,8 @@ use std::time::Duration;
 use fixedbitset::FixedBitSet;
 
 use crate::check::Violation;
-use crate::history::{ConnectionId, Operation, Outcome, Request};
-use crate::value::{Argv, Value, overwrite, range};
+use crate::client::history::{ConnectionId, Operation, Outcome, Request};
+use crate::client::value::{Argv, Value, overwrite, range};
 
 /// Configurations looked at for one object at the most.
 const CONFIGURATIONS_MAX: usize = 20_000;

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use super::observer::LogRecord;
 use crate::check::Violation;
-use crate::evidence::LogRecord;
-use crate::history::{ConnectionId, Listening};
+use crate::client::history::{ConnectionId, Listening};
+use crate::client::value::Value;
 use crate::model::Model;
-use crate::value::Value;
 
 /// Judges all that was listened to.
 pub fn check(listenings: &[Listening], log: &BTreeMap<u64, LogRecord>) -> Vec<Violation> {

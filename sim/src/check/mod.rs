@@ -1,14 +1,17 @@
 //! What must hold on every run, and what is said when it does not.
 
-pub mod copies;
+pub mod client_cache;
+pub mod corruption;
 pub mod cycles;
 pub mod directions;
 pub mod divergence;
 pub mod final_state;
 pub mod linearizable;
+pub mod log;
 pub mod log_time;
 pub mod memory;
 pub mod messages;
+pub mod observer;
 pub mod promise;
 pub mod quiet;
 pub mod refusals;
@@ -16,11 +19,10 @@ pub mod room;
 pub mod service;
 pub mod silence;
 pub mod wall_time;
-pub mod witness;
 
 use std::borrow::Cow;
 
-use crate::history::{Operation, Outcome};
+use crate::client::history::{Operation, Outcome};
 
 /// A promise that did not hold.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,9 +11,9 @@ use prost::Message as _;
 use steadfast_replication::storage::{self, LogConfig, Recovered};
 use steadfast_replication::wire::PeerFrame;
 
+use super::observer::LogRecord;
 use crate::check::Violation;
 use crate::check::quiet::Lead;
-use crate::evidence::LogRecord;
 use crate::ports::disk::SharedPlatter;
 use crate::trace::Message;
 

@@ -2,7 +2,7 @@
 //! what makes room is not refused for want of room. What such requests answer is the witness's to judge.
 
 use crate::check::Violation;
-use crate::history::{Operation, Outcome, Request};
+use crate::client::history::{Operation, Outcome, Request};
 
 /// What a read is told that has asked for a quorum.
 const ASKED: &str = "no quorum answered in time; nothing was read";
@@ -34,8 +34,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::history::ConnectionId;
-    use crate::value::argv;
+    use crate::client::history::ConnectionId;
+    use crate::client::value::argv;
 
     fn is_found(request: Request, said: &str) -> bool {
         let operation = Operation {

@@ -8,10 +8,10 @@
 use std::time::Duration;
 
 use crate::check::Violation;
+use crate::client::history::{CUT_OFF, Listening, Operation, Outcome};
 use crate::client::reading_takes;
-use crate::history::{CUT_OFF, Listening, Operation, Outcome};
+use crate::client::value::Value;
 use crate::model::{fields, patience_ms};
-use crate::value::Value;
 
 /// After the healing: elections, restarts, whatever has to be caught up.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
@@ -102,7 +102,7 @@ fn may_wait(operation: &Operation) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{ConnectionId, Request};
+    use crate::client::history::{ConnectionId, Request};
 
     fn at(ms: u64) -> Duration {
         Duration::from_millis(ms)

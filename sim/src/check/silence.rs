@@ -7,9 +7,9 @@ use std::time::Duration;
 use steadfast_core::entry;
 use steadfast_server::config::Config;
 
+use super::observer::LogRecord;
 use crate::check::Violation;
 use crate::check::log_time::real_ms;
-use crate::evidence::LogRecord;
 use crate::model::Model;
 use crate::plan::Plan;
 use crate::trace::{Event, What, Who};

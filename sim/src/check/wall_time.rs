@@ -8,9 +8,9 @@ use std::time::Duration;
 use steadfast_core::base::stamp::Stamp;
 use steadfast_core::entry;
 
+use super::observer::LogRecord;
 use crate::check::Violation;
 use crate::check::log_time::{Clocks, real_ms};
-use crate::evidence::LogRecord;
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 /// Clocks that are no further apart agree, and one that is no further from real time is right.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::command::error;
-use crate::history::ConnectionId;
-use crate::value::{Argv, Value};
+use crate::client::history::ConnectionId;
+use crate::client::value::{Argv, Value};
 
 /// See the file's head.
 #[derive(Debug, Clone, Default)]

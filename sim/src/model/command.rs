@@ -1,7 +1,7 @@
 //! The model's commands, each as a page of Redis's documentation says it.
 
 use super::{Item, Model, fields, scripts};
-use crate::value::{Argv, Value, overwrite, range};
+use crate::client::value::{Argv, Value, overwrite, range};
 
 pub(super) fn error(text: &str) -> Value {
     Value::Error(text.to_owned())

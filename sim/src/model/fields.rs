@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use super::Model;
 use super::command::{error, number};
-use crate::value::{Argv, Value};
+use crate::client::value::{Argv, Value};
 
 /// What the keys of hashes begin with.
 pub const PREFIX: &[u8] = b"hash:";

@@ -2,7 +2,7 @@
 
 use super::command::{error, number};
 use super::{Item, Model};
-use crate::value::Value;
+use crate::client::value::Value;
 
 impl Model {
     /// Executes one of these commands.

@@ -10,9 +10,9 @@ use steadfast_core::entry::{self, Body, Op, Part};
 
 use reference::Reference;
 
-use crate::check::witness::Window;
-use crate::history::ConnectionId;
-use crate::value::{Argv, Value, range, readable_argv};
+use crate::check::log::Window;
+use crate::client::history::ConnectionId;
+use crate::client::value::{Argv, Value, range, readable_argv};
 
 mod channels;
 mod command;

@@ -273,7 +273,7 @@ pub enum Fault {
         #[serde(default)]
         way: Back,
     },
-    /// A node applies the next entry differently from the others (`crate::corruption`).
+    /// A node applies the next entry differently from the others (`crate::check::corruption`).
     Diverge {
         /// Which.
         node: Target,

@@ -16,7 +16,6 @@ use crate::workload::Mix;
 mod fault;
 mod fit;
 
-pub use crate::ports::disk::Back;
 pub use fault::{DiskError, Fault, Files, Members, Planned, Target, Trouble, Ways, When, Whom};
 
 /// Version of the plan's form and of what the simulator makes of it.

@@ -159,7 +159,7 @@ fn stray_ms() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::draw::Draws;
+    use crate::base::draw::Draws;
 
     const fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)

@@ -1,6 +1,6 @@
 //! Nothing breaks. What is found here is a false alarm, or a bug that needs no fault at all.
 
-use crate::draw::Draws;
+use crate::base::draw::Draws;
 use crate::plan::Plan;
 
 pub(super) fn plan(seed: u64) -> Plan {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::draw::Draws;
+use crate::base::draw::Draws;
 use crate::plan::{Class, ClockPlan, Head, Plan, SCRUB_PAUSE_MS, VERSION};
 use crate::ports::clock::{DRIFT_PPM, SKEW_MS};
 use crate::workload::Mix;
@@ -13,9 +13,10 @@ mod blocked_pop_failover;
 mod broken_transfers;
 mod calm;
 mod changing_settings;
+mod client_cache;
 mod clinging_leader;
 mod clock_jump;
-mod copies;
+mod corrupted;
 mod divergence;
 mod expiry_handover;
 mod fencing;
@@ -49,7 +50,6 @@ mod slow_leader;
 mod slow_rounds;
 mod snapshot_churn;
 mod split_votes;
-mod spoilt;
 mod storms;
 mod swarm;
 mod torn_snapshot;
@@ -93,7 +93,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "copies",
         story: "the faults of the swarm, over clients that keep copies of what they read until they are told that these are old",
-        plan: copies::plan,
+        plan: client_cache::plan,
     },
     Scenario {
         name: "all-commands",
@@ -233,52 +233,52 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "bit-rot",
         story: "a node's log rots when the two others need it most",
-        plan: spoilt::rots,
+        plan: corrupted::rots,
     },
     Scenario {
         name: "lost-tail",
         story: "a node's last segment is deleted when the two others need it most",
-        plan: spoilt::loses_tail,
+        plan: corrupted::loses_tail,
     },
     Scenario {
         name: "minority-rot",
         story: "logs and snapshots of a minority rot again and again, and are made good by the others, who have troubles of their own",
-        plan: spoilt::minority_rots,
+        plan: corrupted::minority_rots,
     },
     Scenario {
         name: "forgotten-term",
         story: "a node forgets that it has voted a leader out, and hears nobody but that leader",
-        plan: spoilt::forgets_a_term,
+        plan: corrupted::forgets_a_term,
     },
     Scenario {
         name: "back-in-time",
         story: "a node's volume is rolled back when the two others need it most",
-        plan: spoilt::is_rolled_back,
+        plan: corrupted::is_rolled_back,
     },
     Scenario {
         name: "found-out",
         story: "a follower's volume is rolled back, and passes for the member's until the leader speaks to it",
-        plan: spoilt::is_found_out,
+        plan: corrupted::is_found_out,
     },
     Scenario {
         name: "rotten-snapshot",
         story: "the snapshot that a follower needs rots on the leader's disk, and nobody writes any more",
-        plan: spoilt::snapshot_rots,
+        plan: corrupted::snapshot_rots,
     },
     Scenario {
         name: "rot-during-start",
         story: "a member's snapshot is damaged while the member starts from it",
-        plan: spoilt::snapshot_rots_during_start,
+        plan: corrupted::snapshot_rots_during_start,
     },
     Scenario {
         name: "copied-back",
         story: "a node's directory is replaced by a copy of it when the two others need it most",
-        plan: spoilt::is_copied_back,
+        plan: corrupted::is_copied_back,
     },
     Scenario {
         name: "wiped-disk",
         story: "a node's disk is wiped when the two others need it most",
-        plan: spoilt::is_wiped,
+        plan: corrupted::is_wiped,
     },
     Scenario {
         name: "divergence",
@@ -413,7 +413,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "copies-behind",
         story: "followers need snapshots again and again, and their clients stay, with copies of what has changed meanwhile",
-        plan: copies::skip_changes,
+        plan: client_cache::skip_changes,
     },
 ];
 

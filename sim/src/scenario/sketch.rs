@@ -1,6 +1,6 @@
 //! A designed plan in the making: settings that bring much about in a short time, and faults one after the other.
 
-use crate::draw::Draws;
+use crate::base::draw::Draws;
 use crate::plan::{Fault, Head, Plan, Planned, Target, Ways, When, Whom};
 use crate::workload::Kind;
 

@@ -1,7 +1,7 @@
 //! Any faults at any time. Each seed first draws which families of faults exist in it at all: bugs hide where some kind of trouble is
 //! missing as much as where it comes (swarm testing, Groce et al. 2012). One seed in ten has none, one in ten exactly one.
 
-use crate::draw::Draws;
+use crate::base::draw::Draws;
 use crate::plan::{
     Class, ClockPlan, DiskError, Fault, Files, Plan, Planned, Target, Trouble, Ways, When, Whom,
 };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::happened::Happened;
+use crate::base::fault_counts::Happened;
 use crate::world::Report;
 
 /// Version of this form.

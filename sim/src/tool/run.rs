@@ -8,11 +8,11 @@ use super::progress::Progress;
 use super::runs::Runs;
 use super::sweep::{Setting, sweep};
 use super::{Exit, planted_option, replay_command};
-use crate::happened::Happened;
+use crate::base::fault_counts::Happened;
 use crate::outputln;
 use crate::plan::Plan;
 
-/// A sweep of so many seeds of the swarm must have met everything that can happen (`happened.rs`).
+/// A sweep of so many seeds of the swarm must have met everything that can happen (`base/fault_counts.rs`).
 const LONG_SWEEP_SEEDS: u64 = 200;
 
 /// What a sweep is to do.

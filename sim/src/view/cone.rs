@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::spans::named_nodes;
 use super::wire::{Fate, Flight, is_heartbeat};
-use crate::history::{Operation, Outcome};
+use crate::client::history::{Operation, Outcome};
 use crate::trace::{Event, Message, What, Who};
 use crate::world::Report;
 

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::wire::message;
+use crate::base::fault_counts::Happened;
 use crate::check::Violation;
-use crate::evidence::LogRecord;
-use crate::happened::Happened;
-use crate::history::{ConnectionId, Operation, Outcome, Request};
+use crate::check::observer::LogRecord;
+use crate::client::history::{ConnectionId, Operation, Outcome, Request};
+use crate::client::value::Value;
 use crate::plan::{Fault, Planned, Target, Ways, When, Whom};
 use crate::trace::{Event, Message, What, Who};
-use crate::value::Value;
 use crate::world::Report;
 
 fn ms(ms: u64) -> Duration {

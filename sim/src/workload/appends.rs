@@ -1,10 +1,9 @@
 //! Lists as strings: transactions and single commands that append tokens, each once, and read whole lists (`check/cycles.rs`).
 
-use crate::check::cycles;
-use crate::history::Request;
-use crate::value::{Argv, argv};
-
 use super::Work;
+use crate::check::cycles;
+use crate::client::history::Request;
+use crate::client::value::{Argv, argv};
 
 /// Steps after which a client goes on to new keys, so that lists stay short.
 const STEPS_PER_GENERATION: u64 = 40;

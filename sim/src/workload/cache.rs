@@ -1,11 +1,10 @@
 //! A cache that is always full: entries set with `NX` and a TTL, and lists with a TTL, beside keys that must never be evicted. The model
 //! knows no `OOM` and ignores the eviction of a protected key, so a refused write and a lost key both contradict it.
 
-use crate::history::Request;
-use crate::model::{PROTECTED_PREFIX, lists};
-use crate::value::{Value, argv};
-
 use super::Work;
+use crate::client::history::Request;
+use crate::client::value::{Value, argv};
+use crate::model::{PROTECTED_PREFIX, lists};
 
 /// The `maxmemory` for this workload. A twentieth of it is enough for the lock of `locks.rs`, and for no cache entry: the model cannot
 /// follow an entry that becomes protected between its choice and its eviction.

@@ -12,13 +12,13 @@ use tokio::time::{sleep, timeout};
 
 use super::storm::Storm;
 use super::{Shared, now, operator};
+use crate::base::draw::Draws;
 use crate::check::Violation;
+use crate::client::history::Request;
+use crate::client::value::{Value, argv, encode_command};
 use crate::client::{Client, MALFORMED, Notebook, read_reply};
-use crate::draw::Draws;
-use crate::history::Request;
 use crate::plan::Members;
 use crate::ports::net::ClientStream;
-use crate::value::{Value, argv, encode_command};
 
 /// Nothing but this is asked at the end.
 const KEY: &[u8] = b"asked";

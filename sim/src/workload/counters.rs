@@ -1,10 +1,9 @@
 //! Counters: one of the client's own, whose every answer is known up to what is unknown, and one that all share, which no reader
 //! may see smaller than what was acknowledged before.
 
-use crate::history::{Outcome, Request};
-use crate::value::Value;
-
 use super::Work;
+use crate::client::history::{Outcome, Request};
+use crate::client::value::Value;
 
 /// What is known of a counter.
 #[derive(Debug, Default, Clone, Copy)]

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::draw::Draws;
-use crate::history::Request;
-use crate::value::argv;
-
 use super::{Mix, Work};
+use crate::base::draw::Draws;
+use crate::client::history::Request;
+use crate::client::value::argv;
 
 /// What can be done with them.
 pub(super) const COMMANDS: [&str; 20] = [

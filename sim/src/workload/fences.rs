@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::history::{Outcome, Request};
-use crate::value::{Value, argv};
-
 use super::{Work, now};
+use crate::client::history::{Outcome, Request};
+use crate::client::value::{Value, argv};
 
 const LOCK: &[u8] = b"fenced";
 

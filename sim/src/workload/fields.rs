@@ -1,12 +1,11 @@
 //! Fields of hashes that end: set, given ends, prolonged, made to stay, set anew, and looked at around their end. The witness judges them
 //! as it does keys.
 
-use crate::check::log_time::real_ms;
-use crate::draw::Draws;
-use crate::history::Request;
-use crate::model::fields::{FIELDS, PREFIX};
-
 use super::{Work, now};
+use crate::base::draw::Draws;
+use crate::check::log_time::real_ms;
+use crate::client::history::Request;
+use crate::model::fields::{FIELDS, PREFIX};
 
 impl Work {
     pub(super) async fn use_fields(&mut self) {

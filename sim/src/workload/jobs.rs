@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::canary::Planted;
-use crate::history::Request;
-use crate::value::{Argv, Value, argv};
-
 use super::{Work, now};
+use crate::canary::Planted;
+use crate::client::history::Request;
+use crate::client::value::{Argv, Value, argv};
 
 const STREAM: &[u8] = b"jobs";
 const GROUP: &[u8] = b"workers";

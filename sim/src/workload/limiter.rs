@@ -5,13 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::canary::Planted;
-use crate::history::{Outcome, Request};
-use crate::model::scripts;
-use crate::value::{Value, argv};
-
 use super::counters::number;
 use super::{Work, now};
+use crate::canary::Planted;
+use crate::client::history::{Outcome, Request};
+use crate::client::value::{Value, argv};
+use crate::model::scripts;
 
 const WINDOW_MS: u64 = 400;
 /// Share of a window that is counted on, in percent: the rest is for drift.

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::canary::Planted;
-use crate::history::{Outcome, Request};
-use crate::model::scripts;
-use crate::value::{Value, argv};
-
 use super::{Work, now};
+use crate::canary::Planted;
+use crate::client::history::{Outcome, Request};
+use crate::client::value::{Value, argv};
+use crate::model::scripts;
 
 /// Share of the TTL that a careful holder believes in, in percent: the rest is for drift.
 const TRUST_PERCENT: u64 = 95;

@@ -4,10 +4,9 @@
 
 use std::time::Duration;
 
-use crate::history::Request;
-use crate::value::argv;
-
 use super::Work;
+use crate::client::history::Request;
+use crate::client::value::argv;
 
 impl Work {
     pub(super) async fn use_channels(&mut self) {

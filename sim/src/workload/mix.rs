@@ -4,9 +4,8 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::draw::Draws;
-
 use super::{Kind, expiry, registers};
+use crate::base::draw::Draws;
 
 /// See the file's head.
 #[allow(clippy::struct_excessive_bools)] // each is drawn on its own

@@ -4,8 +4,9 @@
 mod appends;
 pub mod cache;
 pub mod calls;
-mod copies;
+mod client_cache;
 mod counters;
+mod discovery;
 mod drawn;
 pub mod expiry;
 mod fences;
@@ -20,7 +21,6 @@ mod oversized;
 mod queues;
 mod random;
 pub mod registers;
-mod seekers;
 mod settings;
 pub mod storm;
 mod transactions;
@@ -33,13 +33,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+pub use mix::Mix;
+
+use crate::base::draw::Draws;
 use crate::canary::Planted;
 use crate::check::Violation;
 use crate::client::Client;
-use crate::draw::Draws;
-use crate::history::{Direction, Outcome, Request};
-
-pub use mix::Mix;
+use crate::client::history::{Direction, Outcome, Request};
 
 /// The longest pause before a step, while there is work left.
 const PAUSE_MS: u64 = 8;
@@ -92,11 +92,11 @@ pub enum Kind {
     Flushes,
     /// Channels that are published to and listened to: `messages.rs`.
     Messages,
-    /// Copies of what was read, and when they are old: `copies.rs`.
+    /// Copies of what was read, and when they are old: `client_cache.rs`.
     Copies,
     /// Commands of all kinds: `drawn.rs`.
     Drawn,
-    /// Questions where the leader is: `seekers.rs`.
+    /// Questions where the leader is: `discovery.rs`.
     Seekers,
     /// Fencing tokens of locks: `fences.rs`.
     Fences,

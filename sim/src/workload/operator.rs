@@ -11,9 +11,9 @@ use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use crate::client::read_reply;
+use crate::client::value::{Argv, Value, argv, encode_command};
 use crate::plan::Members;
 use crate::ports::net::{ClientStream, PEER_PORT};
-use crate::value::{Argv, Value, argv, encode_command};
 
 /// Longer than a node takes for an answer that waits for nothing.
 const PATIENCE: Duration = Duration::from_secs(1);

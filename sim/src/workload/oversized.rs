@@ -1,10 +1,9 @@
 //! Transactions that make small changes and then may ask for more memory than a node has. The reference state machine says what each must
 //! answer (`model/reference.rs`), and the memory checker finds a node that allocates before it refuses.
 
-use crate::history::Request;
-use crate::value::Argv;
-
 use super::Work;
+use crate::client::history::Request;
+use crate::client::value::Argv;
 
 /// A length that exceeds the replicated budget in the scenario `oversized`, but fits into the memory of its larger nodes.
 const BETWEEN_LIMITS_BYTES: u64 = 58 << 20;

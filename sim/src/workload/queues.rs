@@ -1,11 +1,10 @@
 //! Queues: elements, each once in the whole run, are pushed, waited for, moved and popped. The witness knows who must get which one: at
 //! most one client, the one that came first, and none is lost.
 
-use crate::history::Request;
-use crate::model::lists::PREFIX;
-use crate::value::{Argv, argv};
-
 use super::Work;
+use crate::client::history::Request;
+use crate::client::value::{Argv, argv};
+use crate::model::lists::PREFIX;
 
 /// Queues of a run.
 const QUEUES: u64 = 3;

@@ -1,10 +1,9 @@
 //! Scripts that write what they draw by chance. What they draw is known to nobody; that all replicas draw the same is the whole
 //! promise (`equal-state`).
 
-use crate::history::Request;
-use crate::model::scripts;
-
 use super::Work;
+use crate::client::history::Request;
+use crate::model::scripts;
 
 impl Work {
     pub(super) async fn write_by_chance(&mut self) {

@@ -1,12 +1,11 @@
 //! Single values: written, read and overwritten in pipelines, in which a write must neither overtake the reads before it nor be
 //! overtaken by those behind it. Transactions stand among them, and some are discarded.
 
-use crate::draw::Draws;
-use crate::history::Request;
-use crate::model::scripts;
-use crate::value::argv;
-
 use super::{Mix, Work};
+use crate::base::draw::Draws;
+use crate::client::history::Request;
+use crate::client::value::argv;
+use crate::model::scripts;
 
 /// What can be done; GET and SET are twice as likely.
 pub(super) const COMMANDS: [&str; 27] = [

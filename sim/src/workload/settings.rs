@@ -1,10 +1,9 @@
 //! Commands whose effect depends on replicated settings, and changes of those settings. The commands use databases above 15 and trim
 //! streams by whole nodes. The reference state machine says what each must answer (`model/reference.rs`).
 
-use crate::history::Request;
-use crate::value::Argv;
-
 use super::Work;
+use crate::client::history::Request;
+use crate::client::value::Argv;
 
 /// The databases that the clients use. Database 0 is left to the simulator's own keys.
 const DATABASES: [u64; 3] = [16, 256, 1023];

@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
+use crate::base::draw::Draws;
 use crate::check::Violation;
+use crate::client::value::{Value, argv, encode_command};
 use crate::client::{MALFORMED, read_reply};
-use crate::draw::Draws;
 use crate::ports::net::ClientStream;
-use crate::value::{Value, argv, encode_command};
 
 /// Who stays this long after the storm and has no answer, was not served.
 const PATIENCE: Duration = Duration::from_secs(3);

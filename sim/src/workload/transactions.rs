@@ -2,12 +2,11 @@
 //! overdraft. What EXEC answers, and whether it may abort, is the witness's business. What needs no log is that nothing is made or lost:
 //! all accounts begin with nothing, and a look at all of them always sums to nothing.
 
-use crate::canary::Planted;
-use crate::history::Request;
-use crate::model::scripts;
-use crate::value::{Value, argv};
-
 use super::Work;
+use crate::canary::Planted;
+use crate::client::history::Request;
+use crate::client::value::{Value, argv};
+use crate::model::scripts;
 
 impl Work {
     pub(super) async fn transfer(&mut self) {

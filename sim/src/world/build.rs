@@ -20,16 +20,16 @@ use tokio::task::{LocalSet, spawn_local};
 use turmoil::{Builder, Sim};
 
 use super::drive::DEADLINE;
-use super::excuses::Mishap;
+use super::expected_exits::Mishap;
 use super::stops::IN_ORDER;
 use super::{NodeHandle, World};
+use crate::base::draw::Draws;
+use crate::base::fault_counts::Happened;
 use crate::canary::Planted;
+use crate::check::observer::NodeObserver;
 use crate::check::promise::Promises;
 use crate::check::wall_time::ClockHistory;
 use crate::client::{Client, Notebook};
-use crate::draw::Draws;
-use crate::evidence::NodeObserver;
-use crate::happened::Happened;
 use crate::model::PROTECTED_PREFIX;
 use crate::plan::{ClockPlan, Head, Plan};
 use crate::ports::clock::{EPOCH_MS, SimClock};
@@ -309,7 +309,7 @@ fn add_node(
             disk,
             clock: clock.clone(),
             process: Rc::new(()),
-            seed: crate::draw::draw(host.seed, "node", id * 1000 + start),
+            seed: crate::base::draw::draw(host.seed, "node", id * 1000 + start),
             observer: Rc::new(observer),
             placement: Placement::Tasks,
             predecessor: None,

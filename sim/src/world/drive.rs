@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::World;
+use crate::base::panics;
 use crate::check::Violation;
 use crate::check::log_time::Clocks;
-use crate::panics;
 use crate::workload::Shared;
 
 /// When everything must be done: healing, elections, what the clients still have to do.

@@ -11,24 +11,24 @@ use steadfast_core::base::coverage;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use turmoil::Sim;
 
+use crate::base::draw::Draws;
+use crate::base::fault_counts::{self, Happened};
+use crate::base::panics;
 use crate::canary::Planted;
 use crate::check::log_time::Clocks;
+use crate::check::observer::{Evidence, LogRecord};
 use crate::check::promise::Promises;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
-    Opinions, Violation, directions, divergence, final_state, memory, messages, quiet, refusals,
-    room, service, silence, witness,
+    Opinions, Violation, directions, divergence, final_state, log, memory, messages, quiet,
+    refusals, room, service, silence,
 };
 use crate::client::Notebook;
-use crate::draw::Draws;
-use crate::evidence::{Evidence, LogRecord};
-use crate::happened::{self, Happened};
-use crate::history::{Operation, SharedHistory};
+use crate::client::history::{Operation, SharedHistory};
 use crate::model::Model;
-use crate::panics;
-use crate::plan::{Back, Plan, Planned};
+use crate::plan::{Plan, Planned};
 use crate::ports::clock::SimClock;
-use crate::ports::disk::{SharedPlatter, SimDisk};
+use crate::ports::disk::{Back, SharedPlatter, SimDisk};
 use crate::ports::heap;
 use crate::ports::net::Weather;
 use crate::ports::pause::PauseSwitch;
@@ -38,7 +38,7 @@ use crate::workload::calls::Call;
 
 mod build;
 mod drive;
-mod excuses;
+mod expected_exits;
 mod faults;
 mod holding;
 mod stops;
@@ -92,7 +92,7 @@ struct NodeHandle {
     /// When it last ended by itself.
     last_end: Option<Duration>,
     /// When its disk failed it.
-    mishap: excuses::Mishap,
+    mishap: expected_exits::Mishap,
     /// The fault that waits for an operation of its disk.
     armed: Option<u32>,
     /// Whether it starts the next release, which knows one semantics level more than this one.
@@ -129,7 +129,7 @@ struct World<'a> {
     /// How many changes they have wanted.
     changes_wanted: u64,
     /// Nodes whose disks have rotted or been exchanged.
-    spoilt: BTreeMap<u64, excuses::Spoils>,
+    spoilt: BTreeMap<u64, expected_exits::Spoils>,
     /// Old copies of disks, when they are put back, where, and how.
     backups: Vec<(Duration, usize, SharedPlatter, Back)>,
     happened: Happened,
@@ -178,10 +178,10 @@ pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
     let listenings = std::mem::take(&mut notebook.history.borrow_mut().listenings);
     let is_followed = plan.head.mix.is_followed();
     let model = if is_followed { Model::default() } else { Model::of_all_commands() };
-    let witnessed = witness::check_by(model, &operations, &log, Clocks::of(plan));
+    let witnessed = log::check_by(model, &operations, &log, Clocks::of(plan));
     let opinions = opinions(&operations, witnessed, planted);
-    happened.count(happened::SEARCHED, opinions.searched as u64);
-    happened.count(happened::UNDECIDED, opinions.undecided as u64);
+    happened.count(fault_counts::SEARCHED, opinions.searched as u64);
+    happened.count(fault_counts::UNDECIDED, opinions.undecided as u64);
     violations.extend(opinions.together());
     violations.extend(refusals::check(&operations));
     violations.extend(divergence::check(&operations, &notebook.evidence.borrow()));
@@ -314,8 +314,8 @@ impl World<'_> {
         let evidence = self.notebook.evidence.borrow();
         let terms: BTreeSet<u64> = evidence.log.values().map(|record| record.term).collect();
         let mut happened = self.happened.clone();
-        happened.count(happened::INSTALLS, evidence.installs);
-        happened.count(happened::ELECTIONS, (terms.len() as u64).saturating_sub(1));
+        happened.count(fault_counts::INSTALLS, evidence.installs);
+        happened.count(fault_counts::ELECTIONS, (terms.len() as u64).saturating_sub(1));
         happened
     }
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::World;
-use super::excuses::{self, Mishap};
+use super::expected_exits::{self, Mishap};
+use crate::base::fault_counts;
 use crate::check::Violation;
-use crate::happened;
 use crate::ports::disk::IoEvent;
 use crate::trace::{SharedTrace, What, Who, note_at};
 
@@ -73,7 +73,7 @@ impl World<'_> {
             self.wake(at);
             self.hold_node_to_promises(at);
         } else {
-            self.happened.count(happened::DOWN_POWER_CUTS, 1);
+            self.happened.count(fault_counts::DOWN_POWER_CUTS, 1);
         }
         if let Some(node) = self.nodes.get_mut(at) {
             node.down_until = Some(until);
@@ -84,9 +84,9 @@ impl World<'_> {
             let mut draws = self.draws_of(number, id);
             let lost = platter.lock().power_cut(&mut draws);
             let lossy = lost.sectors + lost.names > 0;
-            self.happened.count(happened::POWER_CUTS_LOSSY, u64::from(lossy));
-            self.happened.count(happened::SECTORS_LOST, lost.sectors);
-            self.happened.count(happened::NAMES_LOST, lost.names);
+            self.happened.count(fault_counts::POWER_CUTS_LOSSY, u64::from(lossy));
+            self.happened.count(fault_counts::SECTORS_LOST, lost.sectors);
+            self.happened.count(fault_counts::NAMES_LOST, lost.names);
             let state = if was_up { "" } else { " while it is down" };
             what = format!(
                 "loses power{state}: sectors_lost {}, names_lost {}",
@@ -127,7 +127,7 @@ impl World<'_> {
         let Some(leaving) = node.leaving.take_if(|_| how == IN_ORDER) else { return false };
         node.down_until = Some(now + leaving.away);
         let id = node.id;
-        self.happened.count(happened::LEFT, 1);
+        self.happened.count(fault_counts::LEFT, 1);
         self.event(Who::Node(id), What::Gone("has ended as it was told".to_owned()));
         self.sim.crash(self.name(at));
         self.hold_node_to_promises(at);
@@ -197,7 +197,7 @@ impl World<'_> {
             let mishap = node.mishap;
             let ended = node.ended.borrow_mut().take();
             for text in mishaps {
-                self.happened.count(happened::MISHAPS, 1);
+                self.happened.count(fault_counts::MISHAPS, 1);
                 self.event(Who::Node(id), What::Note(format!("disk: {text}")));
             }
             let Some(how) = ended else {
@@ -209,12 +209,13 @@ impl World<'_> {
             }
             self.event(Who::Node(id), What::Gone(format!("ended by itself: {how}")));
             let spoils = self.spoilt.get(&id).copied();
-            let has_gone = !self.members.contains(&id) && how.contains(excuses::SAID_OF_REMOVED);
+            let has_gone =
+                !self.members.contains(&id) && how.contains(expected_exits::SAID_OF_REMOVED);
             if has_gone {
                 self.leavers.remove(&id);
             }
             if has_gone || mishap.excuses(&how, spoils, self.is_bare(at)) {
-                self.happened.count(happened::ENDED, 1);
+                self.happened.count(fault_counts::ENDED, 1);
                 self.sim.crash(self.name(at));
                 self.hold_node_to_promises(at);
                 if let Some(node) = self.nodes.get_mut(at) {

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use steadfast_replication::ports::{Disk, File};
 use steadfast_server::os::FileDisk;
-use steadfast_sim::draw::Draws;
+use steadfast_sim::base::draw::Draws;
 use steadfast_sim::ports::disk::SharedPlatter;
 
 const SEEDS: u64 = 20;

@@ -9,14 +9,14 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
 use steadfast_core::machine::{Outcome as Applied, Sink, StateMachine};
 use steadfast_server::replica::sandbox::LuaSurroundings;
+use steadfast_sim::base::draw::Draws;
 use steadfast_sim::check::log_time::Clocks;
-use steadfast_sim::check::{Opinions, final_state, witness};
-use steadfast_sim::draw::Draws;
-use steadfast_sim::evidence::LogRecord;
-use steadfast_sim::history::{ConnectionId, Operation, Outcome, Request};
+use steadfast_sim::check::observer::LogRecord;
+use steadfast_sim::check::{Opinions, final_state, log};
+use steadfast_sim::client::history::{ConnectionId, Operation, Outcome, Request};
+use steadfast_sim::client::value::{Value, argv, code};
 use steadfast_sim::model::{Item, Model, scripts};
 use steadfast_sim::ports::clock::EPOCH_MS;
-use steadfast_sim::value::{Value, argv, code};
 use steadfast_sim::workload::{Mix, expiry, fields, registers};
 
 /// Clocks that say anything.
@@ -367,7 +367,7 @@ fn get(value: &[u8], sent: u64, answered: u64) -> Operation {
 }
 
 fn verdict(operations: &[Operation], log: &Log) -> Option<&'static str> {
-    witness::check(operations, &log.records, WILD).first().map(|violation| violation.check)
+    log::check(operations, &log.records, WILD).first().map(|violation| violation.check)
 }
 
 fn ok() -> Outcome {
@@ -514,7 +514,7 @@ fn reads_of_keys_that_end_are_judged_by_real_time() {
         };
         let operations = [operation(set, ok(), 1, 2), read];
         let clocks = if bounded_clocks { Clocks::Kept } else { WILD };
-        let found = witness::check(&operations, &log.records, clocks);
+        let found = log::check(&operations, &log.records, clocks);
         found.first().map(|violation| violation.check)
     };
     let get = || Request::command([b"GET", b"k"]);
@@ -612,7 +612,7 @@ fn judges_that_contradict_each_other_are_found() {
     log.request(7, &set(b"1"));
     let open = operation(set(b"1"), Outcome::Unknown("UNKNOWN".into()), 1, 2);
     let operations = [open, get(b"1", 2, 2)];
-    let witnessed = || witness::check(&operations, &log.records, WILD);
+    let witnessed = || log::check(&operations, &log.records, WILD);
     assert_eq!(Opinions::of(&operations, witnessed(), false).together(), []);
     let found = Opinions::of(&operations, witnessed(), true).together();
     let checks: Vec<&str> = found.iter().map(|violation| violation.check).collect();

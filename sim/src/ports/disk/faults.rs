@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::draw::Draws;
-
 use super::Platter;
 use super::inode::SECTOR_BYTES;
+use crate::base::draw::Draws;
 
 /// Bytes of the device, when nothing else is said.
 const DEVICE_BYTES: u64 = 1 << 30;

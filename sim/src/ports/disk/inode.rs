@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::draw::Draws;
+use crate::base::draw::Draws;
 
 /// Bytes that a disk writes at once or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;

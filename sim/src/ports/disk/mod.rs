@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use steadfast_replication::ports;
 
-use crate::draw::Draws;
+use crate::base::draw::Draws;
 use crate::ports::gate::Gate;
 use crate::ports::heap;
 

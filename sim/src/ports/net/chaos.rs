@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::weather::{Sky, Weather};
-use crate::draw::Draws;
+use super::conditions::{Sky, Weather};
+use crate::base::draw::Draws;
 use crate::ports::gate::Gate;
 
 /// What is held of what comes and of what goes out.

@@ -14,21 +14,22 @@ use steadfast_server::event_loop::listeners::Listeners;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::base::draw::Draws;
 use crate::check::promise::Promises;
-use crate::draw::Draws;
 use crate::ports::gate::Gate;
 use crate::ports::heap;
 
 mod chaos;
+mod conditions;
 mod watch;
-mod weather;
 mod window;
 
-use chaos::Chaos;
+pub use conditions::{Delay, Sky, Streams, Weather};
 pub use watch::Tap;
-use watch::Watch;
-pub use weather::{Delay, Sky, Streams, Weather};
 pub use window::ClientStream;
+
+use chaos::Chaos;
+use watch::Watch;
 use window::Window;
 
 /// Port of the peers.

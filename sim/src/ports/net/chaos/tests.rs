@@ -1,10 +1,12 @@
 //! Tests of streams under a weather, with an in-memory stream in the place of the network.
 
-use super::super::weather::{Delay, Streams};
-use super::*;
 use std::future::{Future, poll_fn};
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::time::{advance, sleep, timeout};
+
+use super::*;
+use crate::ports::net::conditions::{Delay, Streams};
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)

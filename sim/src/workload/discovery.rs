@@ -1,10 +1,9 @@
 //! Clients that look for the leader before they do anything, as those do that were made for Sentinel or Redis Cluster. Any node may be
 //! asked, at any time. What it says is judged by who lived then (`check/directions.rs`).
 
-use crate::history::Direction;
-use crate::value::{Argv, argv};
-
 use super::{Work, now, operator};
+use crate::client::history::Direction;
+use crate::client::value::{Argv, argv};
 
 impl Work {
     pub(super) async fn look_for_the_leader(&mut self) {

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::value::{Argv, Value, code, readable_argv};
 use crate::model::fields;
-use crate::value::{Argv, Value, code, readable_argv};
 
 /// One request.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,5 +1,10 @@
+//! Simulated clients: their connections, the replies that they read, and the history of their operations.
+//!
 //! A client of the simulation: a connection to one node, requests one at a time or as a pipeline, and a history of what became
 //! of each. It never retries a request whose outcome it does not know, and leaves a connection that has become doubtful.
+
+pub mod history;
+pub mod value;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -12,13 +17,14 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use history::{CUT_OFF, ConnectionId, Listening, Outcome, Request, SharedHistory};
+use value::{Extent, Parsed, Value, argv, encode_command, parse};
+
 use crate::check::Violation;
-use crate::check::copies::Copies;
-use crate::evidence::Evidence;
-use crate::history::{CUT_OFF, ConnectionId, Listening, Outcome, Request, SharedHistory};
+use crate::check::client_cache::Copies;
+use crate::check::observer::Evidence;
 use crate::ports::net::ClientStream;
 use crate::trace::{SharedTrace, What, Who, note, readable};
-use crate::value::{Extent, Parsed, Value, argv, encode_command, parse};
 
 /// Longer than any request may wait in a node.
 const PATIENCE: Duration = Duration::from_secs(12);

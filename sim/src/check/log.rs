@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::check::Violation;
-use crate::check::log_time::{self, Clocks};
-use crate::evidence::LogRecord;
-use crate::history::{ConnectionId, Operation, Outcome};
+use super::Violation;
+use super::log_time::{self, Clocks};
+use super::observer::LogRecord;
+use crate::client::history::{ConnectionId, Operation, Outcome};
+use crate::client::value::Value;
 use crate::model::{Executed, Model, ends_connection, fields};
-use crate::value::Value;
 
 /// Judges a run. Where all clocks are kept in time, real time has a say in what a client may see of keys that end.
 pub fn check(

@@ -3,9 +3,9 @@
 //! missing, then what was acknowledged is lost. In the others its peers find out, or it leads without noticing.
 
 use super::sketch::{FORMED_MS, HEAL_MS, Sketch, cut};
-use crate::draw::Draws;
-use crate::plan::{Back, Class, Fault, Files, Plan, Target, Ways, When, Whom};
-use crate::ports::disk::Rot;
+use crate::base::draw::Draws;
+use crate::plan::{Class, Fault, Files, Plan, Target, Ways, When, Whom};
+use crate::ports::disk::{Back, Rot};
 
 /// How old the copy is to which a disk is put back.
 const COPY_MS: u64 = 1500;

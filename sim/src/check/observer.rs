@@ -10,9 +10,9 @@ use std::time::Duration;
 use steadfast_core::machine::StateMachine;
 use steadfast_server::run::Observer;
 
-use crate::check::Violation;
-use crate::check::final_state::{self, Items};
-use crate::corruption::{Corruptions, fake_gateways};
+use super::Violation;
+use super::corruption::{Corruptions, fake_gateways};
+use super::final_state::{self, Items};
 use crate::ports::heap;
 use crate::trace::{SharedTrace, What, Who, note};
 

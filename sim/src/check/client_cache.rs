@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::Violation;
-use crate::value::Value;
+use super::Violation;
+use crate::client::value::Value;
 
 /// What one client has read on one connection, and was not told to be old.
 #[derive(Debug, Default)]
