@@ -1,5 +1,7 @@
 //! The house rules that a machine can hold: dependency arrows, lengths, file heads, words, names of decision records.
 
+mod layers;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -1,0 +1,248 @@
+//! The layers inside each crate (ARCHITECTURE.md). A top-level module imports only from itself and from lower layers, so there is no
+//! import cycle, and it holds all inherent `impl` blocks of its types. Unit tests may import from any layer.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::{root, rust_files};
+
+struct Crate {
+    folder: &'static str,
+    modules_max: usize,
+    /// The top-level modules of each layer, lowest first.
+    layers: &'static [&'static [&'static str]],
+}
+
+const CRATES: [Crate; 4] = [
+    Crate {
+        folder: "core",
+        modules_max: 16,
+        layers: &[
+            &["base"],
+            &["entry", "spec", "types"],
+            &["rdb", "acl", "script", "keyspace"],
+            &["state"],
+            &["txn", "snapshot"],
+            &["commands"],
+            &["machine"],
+        ],
+    },
+    Crate {
+        folder: "replication",
+        modules_max: 13,
+        layers: &[
+            &["ports", "histogram", "secret", "codec"],
+            &["membership"],
+            &["types"],
+            &["wire", "storage"],
+            &["api", "transport", "node"],
+            &["driver"],
+        ],
+    },
+    Crate {
+        folder: "server",
+        modules_max: 22,
+        layers: &[
+            &["errors", "resp", "lifecycle"],
+            &["config", "redis_format"],
+            &["ports"],
+            &["client", "os"],
+            &["stats", "tracking"],
+            &["replica"],
+            &["info"],
+            &["commands"],
+            &["event_loop"],
+            &["http", "import", "banner"],
+            &["run"],
+        ],
+    },
+    Crate {
+        folder: "sim",
+        modules_max: 18,
+        layers: &[
+            &["base"],
+            &["plan"],
+            &["trace"],
+            &["ports", "model", "client"],
+            &["check", "workload"],
+            &["scenario"],
+            &["world"],
+            &["canary", "view"],
+            &["tool"],
+        ],
+    },
+];
+
+/// A library source file, without comments and unit tests.
+struct Source {
+    path: PathBuf,
+    /// The names of the modules from the crate root to this file.
+    module: Vec<String>,
+    code: String,
+}
+
+impl Source {
+    fn top_level(&self) -> &str {
+        &self.module[0]
+    }
+
+    /// The first segment of every path that starts at `prefix`, including those in a `{…}` group.
+    fn names_after(&self, prefix: &str) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        for (at, _) in self.code.match_indices(prefix) {
+            if self.code[..at].ends_with(|c| is_in_name(c) || c == ':') {
+                continue;
+            }
+            let rest = &self.code[at + prefix.len()..];
+            names.insert(first_name(rest));
+            let mut depth = 0;
+            for (at, character) in rest.char_indices() {
+                depth += i32::from(character == '{') - i32::from(character == '}');
+                match (depth, character) {
+                    (..=0, _) => break,
+                    (1, '{' | ',') => _ = names.insert(first_name(&rest[at + 1..])),
+                    _ => {}
+                }
+            }
+        }
+        names.remove("");
+        names
+    }
+
+    /// The names that this file takes from the crate root.
+    fn imports(&self) -> BTreeSet<&str> {
+        &self.names_after("crate::") | &self.names_after(&"super::".repeat(self.module.len()))
+    }
+
+    /// The types for which this file has an inherent `impl` block.
+    fn implemented_types(&self) -> impl Iterator<Item = &str> {
+        let blocks = self.code.split("\nimpl").skip(1);
+        let headers = blocks.filter_map(|block| block.split('{').next());
+        let inherent =
+            headers.filter(|header| !header.split_whitespace().any(|word| word == "for"));
+        inherent.map(|header| {
+            let mut depth = 0;
+            let start = header.find(|character| {
+                depth += i32::from(character == '<') - i32::from(character == '>');
+                depth == 0 && is_in_name(character)
+            });
+            let path = header[start.unwrap_or(0)..].split(['<', ' ', '\n']).next();
+            path.and_then(|path| path.rsplit("::").next()).expect("a split yields one part")
+        })
+    }
+
+    fn declares(&self, name: &str) -> bool {
+        ["struct ", "enum ", "type "].iter().any(|keyword| self.names_after(keyword).contains(name))
+    }
+}
+
+fn is_in_name(character: char) -> bool {
+    character.is_alphanumeric() || character == '_'
+}
+
+fn first_name(text: &str) -> &str {
+    text.trim_start().split(|c| !is_in_name(c)).next().expect("a split yields one part")
+}
+
+fn source(path: PathBuf, relative: &Path, text: &str) -> Source {
+    let names = relative.with_extension("");
+    let names = names.iter().map(|name| name.to_string_lossy().into_owned());
+    let product = text.split("#[cfg(test)]\nmod tests {").next().expect("a split yields one part");
+    let lines = product.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let code = lines.collect::<Vec<_>>().join("\n");
+    Source { path, module: names.filter(|name| name != "mod").collect(), code }
+}
+
+fn sources(folder: &str) -> Vec<Source> {
+    let src = root().join(folder).join("src");
+    let sources = rust_files().into_iter().filter_map(|(path, text)| {
+        let relative = path.strip_prefix(&src).ok()?.to_owned();
+        Some(source(path, &relative, &text))
+    });
+    let is_in_module = |source: &Source| !["lib", "main"].contains(&source.top_level());
+    sources
+        .filter(|source| is_in_module(source) && !source.module.contains(&"tests".into()))
+        .collect()
+}
+
+fn assert_none(violations: &[String]) {
+    assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
+}
+
+#[test]
+fn every_module_has_a_layer_and_a_line_in_the_architecture() {
+    let architecture = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("it is there");
+    for Crate { folder, modules_max, layers } in CRATES {
+        let sources = sources(folder);
+        let present: BTreeSet<&str> = sources.iter().map(Source::top_level).collect();
+        let listed: BTreeSet<&str> = layers.concat().into_iter().collect();
+        assert_eq!(present, listed, "{folder}: the top-level modules, and those with a layer");
+        assert!(present.len() <= modules_max, "{folder} has too many top-level modules");
+        for name in present {
+            let is_described =
+                ["/`", ".rs`"].iter().any(|end| architecture.contains(&format!("`{name}{end}")));
+            assert!(is_described, "ARCHITECTURE.md does not describe {folder}/src/{name}");
+        }
+    }
+}
+
+#[test]
+fn modules_import_only_from_lower_layers() {
+    let mut violations = Vec::new();
+    for Crate { folder, layers, .. } in CRATES {
+        // An item of the crate root has no layer: it counts as the highest.
+        let layer =
+            |name| layers.iter().position(|layer| layer.contains(&name)).unwrap_or(usize::MAX);
+        let sources = sources(folder);
+        for source in &sources {
+            let own = source.top_level();
+            for name in source.imports() {
+                if name != own && layer(name) >= layer(own) {
+                    violations.push(format!("{} imports `{name}`", source.path.display()));
+                }
+            }
+        }
+    }
+    assert_none(&violations);
+}
+
+#[test]
+fn inherent_impl_blocks_stay_in_the_module_of_their_type() {
+    let mut violations = Vec::new();
+    for Crate { folder, .. } in CRATES {
+        let sources = sources(folder);
+        for source in &sources {
+            let neighbors = || sources.iter().filter(|it| it.top_level() == source.top_level());
+            for name in source.implemented_types() {
+                if !neighbors().any(|neighbor| neighbor.declares(name)) {
+                    violations.push(format!("{} has `impl {name}`", source.path.display()));
+                }
+            }
+        }
+    }
+    assert_none(&violations);
+}
+
+#[test]
+fn replication_knows_only_the_primitives_and_the_entry_format() {
+    let mut violations = Vec::new();
+    for source in sources("replication") {
+        for name in source.names_after("steadfast_core::") {
+            if !["base", "entry"].contains(&name) {
+                violations.push(format!("{} imports `{name}` of core", source.path.display()));
+            }
+        }
+    }
+    assert_none(&violations);
+}
+
+/// The checks above pass if they find nothing, so this shows that they find something.
+#[test]
+fn imports_and_impl_blocks_are_recognized() {
+    let text = "use crate::{a::{x, y}, b};\nuse super::super::c::Z;\nuse super::near;\n// crate::comment\nfn f() { crate::d::g() }\n\
+                impl<T: Into<u8>> other::Own<T> {}\nimpl Clone for Foreign {}\n#[cfg(test)]\nmod tests {\nuse crate::tested;\n}";
+    let source = source(PathBuf::new(), Path::new("folder/file.rs"), text);
+    assert_eq!(source.imports(), BTreeSet::from(["a", "b", "c", "d"]));
+    assert_eq!(source.implemented_types().collect::<Vec<_>>(), ["Own"]);
+}
