@@ -25,9 +25,9 @@ use steadfast_server::import::{self, Predecessor};
 use steadfast_server::os::{
     ApplyTracker, ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator,
     SystemClock, SystemProcess, answer_parent, daemonize, draw_entropy, fit_open_files,
-    learn_memory_limit, logging, make_directory_private, set_process_title, set_up_allocator,
-    stop_signal,
+    learn_memory_limit, logging, set_process_title, set_up_allocator, stop_signal,
 };
+use steadfast_server::private_files::make_directory_private;
 use steadfast_server::replica::rdb_save::RdbDirectory;
 use steadfast_server::run::{Parts, Placement, run};
 use tokio::runtime::{Builder, LocalOptions};

@@ -4,7 +4,6 @@ use steadfast_core::commands::REDIS_VERSION;
 use steadfast_replication::storage::Fsync;
 
 use crate::config::Config;
-use crate::event_loop::listeners;
 
 /// Logs it: a few lines.
 pub(crate) fn greet(config: &Config) {
@@ -44,7 +43,7 @@ fn what_it_is(config: &Config) -> [String; 3] {
             std::process::id()
         ),
         format!("data in {}: {durable}", config.dir),
-        format!("clients on {}{watched}", listeners::described(config)),
+        format!("clients on {}{watched}", config.describe_listeners()),
     ]
 }
 

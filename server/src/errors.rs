@@ -1,10 +1,49 @@
-//! Refusals of this node, in one place. The first word is what clients act on (docs/consistency.md): `CLUSTERDOWN` and
-//! `TRYAGAIN` mean not applied, `LOADING` not served yet, `UNKNOWN` that nobody here can say. The rest is for people: what
-//! happened, what became of the command, what to do.
+//! The error replies of a node, and [`RunError`], which says why a node has stopped.
+//!
+//! Clients act on the first word of an error reply (docs/consistency.md): `CLUSTERDOWN` and `TRYAGAIN` mean that the command was not
+//! applied, `LOADING` that the node does not serve yet, and `UNKNOWN` that this node cannot tell. The rest of the text says what failed,
+//! whether the command was applied, and what to do.
+
+use std::io;
 
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::error::ReplyError;
 use steadfast_replication::api::StateHealth;
+use steadfast_replication::driver::OpenError;
+
+/// Why a node could not start or had to stop. The text says what failed, what was not lost, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// A port or the Unix socket cannot be bound.
+    #[error(
+        "cannot listen for clients on {address}: {source}. Nothing was changed. Another server may be running there: stop it, or choose \
+         another {settings}."
+    )]
+    Bind {
+        /// `host:port`, or the path of the socket.
+        address: String,
+        /// The flags that set this address.
+        settings: &'static str,
+        /// The error of the operating system.
+        source: io::Error,
+    },
+    /// A thread cannot be started.
+    #[error(
+        "cannot start the thread {name}: {source}. Nothing was changed; free memory or raise the limit of threads."
+    )]
+    Thread {
+        /// The name of the thread.
+        name: &'static str,
+        /// The error of the operating system.
+        source: io::Error,
+    },
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    Open(OpenError),
+    /// The running node had to stop.
+    #[error("{0}")]
+    Fatal(String),
+}
 
 /// A connection from another machine.
 pub(crate) const PROTECTED: ReplyError = ReplyError::fixed(

@@ -3,11 +3,13 @@
 
 pub mod commands;
 pub mod config;
+pub mod errors;
 pub mod event_loop;
 pub mod http;
 pub mod import;
 pub mod os;
 pub mod ports;
+pub mod private_files;
 pub mod redis_format;
 pub mod replica;
 pub mod resp;
@@ -15,7 +17,6 @@ pub mod run;
 
 mod banner;
 mod client;
-mod errors;
 mod info;
 mod stats;
 mod tracking;

@@ -9,24 +9,24 @@ use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use steadfast_core::entry::Request;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, Outlet, Status};
-use steadfast_replication::driver::{self, OpenError, Writer};
+use steadfast_replication::driver::{self, Writer};
 use steadfast_replication::ports::{Clock, Disk, Net};
 use steadfast_replication::storage::Workers;
-use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local, yield_now};
 
 use crate::banner::greet;
 use crate::config::Config;
+use crate::errors::RunError;
 use crate::event_loop::listeners::{self, Listeners};
 use crate::event_loop::{SharedShell, Shell, group_commit, timers};
 use crate::http::metrics::{self, Question};
 use crate::import::{Predecessor, serve_first};
+use crate::os::spawn_thread;
 use crate::ports::Process;
 use crate::replica::lazy_free;
 use crate::replica::rdb_save::RdbDirectory;
@@ -94,40 +94,6 @@ pub trait Observer {
 }
 
 impl Observer for () {}
-
-/// Why a node ended. The text says what happened, what was not lost and what to do.
-#[derive(Debug)]
-pub enum RunError {
-    /// A port for clients can't be had, or their Unix socket.
-    Bind {
-        /// `host:port`, or the path.
-        address: String,
-        /// What says where that is.
-        settings: &'static str,
-        /// The system's reason.
-        source: io::Error,
-    },
-    /// The data directory can't be used.
-    Open(OpenError),
-    /// The node had to stop.
-    Fatal(String),
-}
-
-impl fmt::Display for RunError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Bind { address, settings, source } => write!(
-                f,
-                "cannot listen for clients on {address}: {source}. Nothing was changed. \
-                 Another server may be running there: stop it, or choose another {settings}."
-            ),
-            Self::Open(error) => error.fmt(f),
-            Self::Fatal(text) => f.write_str(text),
-        }
-    }
-}
-
-impl std::error::Error for RunError {}
 
 /// Runs one node until `shutdown` resolves, a client says SHUTDOWN, or it must stop.
 ///
@@ -234,8 +200,8 @@ fn place<D: Disk, F: Future<Output = ()> + 'static>(
         Placement::Tasks => drop(spawn_local(workers.run())),
         Placement::Threads => {
             let Workers { snapshots, syncer } = workers;
-            thread("steadfast-snap", move || snapshots.run())?;
-            thread("steadfast-sync", move || syncer.run())?;
+            spawn_thread("steadfast-snap", move || snapshots.run())?;
+            spawn_thread("steadfast-sync", move || syncer.run())?;
         }
     }
     match placement {
@@ -248,35 +214,11 @@ fn place<D: Disk, F: Future<Output = ()> + 'static>(
             drop(spawn_local(drive()));
         }
         Placement::Threads => {
-            thread("steadfast-log", move || writer.run())?;
-            thread("steadfast-raft", drive)?;
+            spawn_thread("steadfast-log", move || writer.run())?;
+            spawn_thread("steadfast-raft", drive)?;
         }
     }
     Ok(())
-}
-
-/// A thread with an event loop of its own that runs one future to its end.
-pub(crate) fn thread<F: Future<Output = ()>>(
-    name: &str,
-    work: impl FnOnce() -> F + Send + 'static,
-) -> Result<(), RunError> {
-    let fatal = |error| {
-        RunError::Fatal(format!(
-            "cannot start the thread {name}: {error}. Nothing was changed; free memory or raise the limit of threads."
-        ))
-    };
-    let (tell, told) = std::sync::mpsc::sync_channel(1);
-    let run = move || {
-        let options = LocalOptions::default();
-        let runtime = match Builder::new_current_thread().enable_all().build_local(options) {
-            Ok(runtime) => runtime,
-            Err(error) => return drop(tell.send(error)),
-        };
-        drop(tell);
-        runtime.block_on(work());
-    };
-    std::thread::Builder::new().name(name.to_owned()).spawn(run).map_err(fatal)?;
-    told.recv().map_or(Ok(()), |error| Err(fatal(error)))
 }
 
 /// Takes what replication hands over; all that has come by now is one turn, but for what is left when that has taken long.

@@ -10,7 +10,8 @@ use std::process::ExitCode;
 
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::storage::recovered;
-use steadfast_server::os::{FileDisk, create_private_file};
+use steadfast_server::os::FileDisk;
+use steadfast_server::private_files::create_private_file;
 use steadfast_server::redis_format::{Reads, write_state};
 
 use super::args::ExportArgs;

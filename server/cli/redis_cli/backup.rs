@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use steadfast_core::rdb::FOOTER_BYTES;
-use steadfast_server::os::create_private_file;
+use steadfast_server::private_files::create_private_file;
 use steadfast_server::redis_format::{Input, Item, RdbReader, RdbWriter, Reads};
 
 use super::Stop;

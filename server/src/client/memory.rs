@@ -12,55 +12,7 @@ use steadfast_replication::ports::Clock;
 use super::Client;
 use super::session::Usage;
 use crate::commands::NodeFacts;
-use crate::config::parse_memory;
 use crate::event_loop::Shell;
-
-/// Bytes below which no limit for all clients goes: nobody could speak to a server any more that was given less by mistake.
-const ALL_BYTES_MIN: u64 = 128 << 10;
-
-/// `maxmemory-clients`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClientsLimit {
-    /// So many bytes; 0 for any number.
-    Bytes(u64),
-    /// So much of what all data may take; of no limit there is no part.
-    Percent(u64),
-}
-
-impl ClientsLimit {
-    /// As people write it.
-    ///
-    /// # Errors
-    /// Redis's words for what is wrong.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let Some(percent) = text.strip_suffix('%') else {
-            let bytes = parse_memory(text).ok_or("argument must be a memory or percent value")?;
-            return Ok(Self::Bytes(bytes));
-        };
-        let percent = percent.parse().map_err(|_| "argument must be a memory or percent value")?;
-        if percent > 100 {
-            return Err("percentage argument must be less or equal to 100");
-        }
-        Ok(Self::Percent(percent))
-    }
-
-    /// As CONFIG GET tells it.
-    pub fn show(self) -> String {
-        match self {
-            Self::Bytes(bytes) => bytes.to_string(),
-            Self::Percent(percent) => format!("{percent}%"),
-        }
-    }
-
-    /// In bytes, where data may take so many; none if there is no limit.
-    fn bytes(self, data: Option<u64>) -> Option<u64> {
-        let bytes = match self {
-            Self::Bytes(bytes) => bytes,
-            Self::Percent(percent) => data.unwrap_or(0) / 100 * percent,
-        };
-        (bytes > 0).then_some(bytes.max(ALL_BYTES_MIN))
-    }
-}
 
 /// Who has to go, the largest first, so that what is left fits: of each client what it takes, and whether it may be ended.
 fn excess<T>(mut all: Vec<(usize, bool, T)>, limit: u64) -> impl Iterator<Item = T> {
@@ -166,24 +118,5 @@ mod tests {
         assert_eq!(gone(104), "d");
         assert_eq!(gone(74), "dc");
         assert_eq!(gone(1), "dca");
-    }
-
-    /// Bytes or a part, in Redis's words.
-    #[test]
-    fn limits_are_read() {
-        for (text, shown, bytes) in [
-            ("0", "0", None),
-            ("1mb", "1048576", Some(1 << 20)),
-            ("10", "10", Some(ALL_BYTES_MIN)),
-            ("5%", "5%", Some(50 << 20)),
-            ("0%", "0%", None),
-        ] {
-            let limit = ClientsLimit::parse(text).expect(text);
-            assert_eq!((&*limit.show(), limit.bytes(Some(1000 << 20))), (shown, bytes), "{text}");
-        }
-        assert_eq!(ClientsLimit::Percent(5).bytes(None), None);
-        for wrong in ["x", "-1", "5.5%", "%", "101%"] {
-            assert!(ClientsLimit::parse(wrong).is_err(), "{wrong}");
-        }
     }
 }

@@ -15,6 +15,7 @@ use super::{LocalOutcome, NodeFacts, command, find};
 use crate::client::session::Session;
 use crate::config::{Config, users};
 use crate::os::fill_entropy;
+use crate::redis_format::acl_line;
 
 type Result<T> = core::result::Result<T, ReplyError>;
 /// The words of a command.
@@ -281,7 +282,7 @@ fn described(user: &User) -> Reply<'static> {
 
 /// All users as lines of a file.
 fn lines(node: &dyn NodeFacts) -> Vec<Vec<u8>> {
-    node.machine().users().iter().map(|(name, user)| users::line(name, &user.rules())).collect()
+    node.machine().users().iter().map(|(name, user)| acl_line(name, &user.rules())).collect()
 }
 
 fn list(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {

@@ -44,7 +44,7 @@ pub(super) fn debug(
     node: &mut dyn NodeFacts,
     argv: &[&[u8]],
 ) -> LocalOutcome {
-    if !node.config().mode.debug_command.admits(&session.ends.client) {
+    if !node.config().mode.debug_command.admits(session.ends.client.is_local()) {
         return Err(NOT_ALLOWED).into();
     }
     let [_, name, arguments @ ..] = argv else { return Err(ReplyError::SYNTAX).into() };

@@ -1,3 +1,5 @@
+//! Memory limits for clients: `maxmemory-clients` and `client-output-buffer-limit`.
+//!
 //! How much output a client may leave untaken before its connection ends, by class, in the form of Redis's
 //! `client-output-buffer-limit`. Messages come without being asked for, so subscribers have a limit that ordinary replies do not need:
 //! those stop by themselves, since no further command of a client runs while it does not take its replies. If one is set, it is checked
@@ -97,6 +99,53 @@ fn parse(hard: &str, soft: &str, seconds: &str) -> Option<OutputLimit> {
     })
 }
 
+/// The lowest effective `maxmemory-clients`. A lower one, set by mistake, would disconnect every client.
+const ALL_BYTES_MIN: u64 = 128 << 10;
+
+/// The value of `maxmemory-clients`: the memory that all connections may use together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientsLimit {
+    /// A number of bytes; 0 for no limit.
+    Bytes(u64),
+    /// A percentage of the data limit; no limit if data have none.
+    Percent(u64),
+}
+
+impl ClientsLimit {
+    /// Parses an amount of memory or a percentage.
+    ///
+    /// # Errors
+    /// Redis's words for what is wrong.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let Some(percent) = text.strip_suffix('%') else {
+            let bytes = parse_memory(text).ok_or("argument must be a memory or percent value")?;
+            return Ok(Self::Bytes(bytes));
+        };
+        let percent = percent.parse().map_err(|_| "argument must be a memory or percent value")?;
+        if percent > 100 {
+            return Err("percentage argument must be less or equal to 100");
+        }
+        Ok(Self::Percent(percent))
+    }
+
+    /// The value for CONFIG GET.
+    pub fn show(self) -> String {
+        match self {
+            Self::Bytes(bytes) => bytes.to_string(),
+            Self::Percent(percent) => format!("{percent}%"),
+        }
+    }
+
+    /// The limit in bytes, given the data limit. `None` if there is no limit.
+    pub(crate) fn bytes(self, data: Option<u64>) -> Option<u64> {
+        let bytes = match self {
+            Self::Bytes(bytes) => bytes,
+            Self::Percent(percent) => data.unwrap_or(0) / 100 * percent,
+        };
+        (bytes > 0).then_some(bytes.max(ALL_BYTES_MIN))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,6 +170,25 @@ mod tests {
         ] {
             let error = limits.with(text).expect_err(text);
             assert!(error.contains(why), "{text}: {error}");
+        }
+    }
+
+    /// Bytes or a part, in Redis's words.
+    #[test]
+    fn limits_are_read() {
+        for (text, shown, bytes) in [
+            ("0", "0", None),
+            ("1mb", "1048576", Some(1 << 20)),
+            ("10", "10", Some(ALL_BYTES_MIN)),
+            ("5%", "5%", Some(50 << 20)),
+            ("0%", "0%", None),
+        ] {
+            let limit = ClientsLimit::parse(text).expect(text);
+            assert_eq!((&*limit.show(), limit.bytes(Some(1000 << 20))), (shown, bytes), "{text}");
+        }
+        assert_eq!(ClientsLimit::Percent(5).bytes(None), None);
+        for wrong in ["x", "-1", "5.5%", "%", "101%"] {
+            assert!(ClientsLimit::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -117,6 +117,31 @@ impl TlsSettings {
     }
 }
 
+impl Config {
+    /// The addresses and ports for clients, for the log.
+    pub(crate) fn describe_listeners(&self) -> String {
+        let listeners = [
+            (self.port > 0).then(|| format!("port {}", self.port)),
+            (self.tls.port > 0).then(|| format!("port {} for TLS", self.tls.port)),
+            (!self.unixsocket.is_empty()).then(|| format!("the Unix socket {}", self.unixsocket)),
+        ];
+        let listeners: Vec<String> = listeners.into_iter().flatten().collect();
+        format!("{}, {}", self.bind, listeners.join(", "))
+    }
+
+    /// The `listenerN` fields of INFO. As in Redis, the number is that of the listener's kind.
+    pub(crate) fn listener_fields(&self) -> impl Iterator<Item = (String, String)> + use<> {
+        let hosts = self.bind.split_ascii_whitespace().map(|host| format!(",bind={host}"));
+        let hosts: String = hosts.collect();
+        let kinds = [
+            (self.port > 0).then(|| format!("name=tcp{hosts},port={}", self.port)),
+            (!self.unixsocket.is_empty()).then(|| format!("name=unix,bind={}", self.unixsocket)),
+            (self.tls.port > 0).then(|| format!("name=tls{hosts},port={}", self.tls.port)),
+        ];
+        (0..).zip(kinds).filter_map(|(number, kind)| Some((format!("listener{number}"), kind?)))
+    }
+}
+
 /// A row for a file.
 macro_rules! file {
     ($name:literal, $about:literal, $field:ident) => {

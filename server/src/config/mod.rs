@@ -40,7 +40,7 @@ use steadfast_replication::storage::{Fsync, LogConfig};
 pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, all as directives};
 pub use listeners::{AuthClients, TlsSettings};
-pub use persistence::{Persistence, SaveRule};
+pub use persistence::{Import, Persistence, SaveRule};
 pub use process::{LogFormat, LogLevel, LogSettings};
 pub use server_mode::{Allowed, ServerMode};
 pub use start::Started;
@@ -49,12 +49,10 @@ pub use stats::Watching;
 pub use users::UserLine;
 pub use value::{Announced, address, parse_address, parse_cluster, parse_duration, parse_memory};
 
-use limits::OutputLimits;
+use limits::{ClientsLimit, OutputLimits};
 use secret::Secret;
 use value::may_be_host;
 
-use crate::client::memory::ClientsLimit;
-use crate::import::Import;
 use crate::resp::Limits;
 
 /// Bytes of one request, whatever the flags say: its parts must fit into the way to replication, which is never waited for.

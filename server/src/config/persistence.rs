@@ -8,6 +8,19 @@ use super::server::{directive, own, yes_no};
 use super::syntax::Form;
 use crate::redis_format::{Names, is_reserved_name};
 
+/// The value of `import-redis`: what a starting node does with the files of Redis in its data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Import {
+    /// Import them at the first start, and fail if anything would be missing.
+    Yes,
+    /// Import them at the first start, but skip what Steadfast does not support.
+    Supported,
+    /// Like `Yes`, and replace the node's data if a later start finds an unknown RDB file or a newer append-only file.
+    Newer,
+    /// Ignore them.
+    No,
+}
+
 /// A `save` rule: write an RDB file when both this much time has passed and this many changes were made since the last one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SaveRule {

@@ -4,14 +4,13 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::directive::{Directive, Effect, Own};
+use super::limits::ClientsLimit;
 use super::listeners::FILE;
 use super::renaming::rename;
 use super::syntax::Form;
 use super::users::user_line;
 use super::value::{may_be_host, parse_cluster, parse_duration};
-use super::{Config, fsync};
-use crate::client::memory::ClientsLimit;
-use crate::import::Import;
+use super::{Config, Import, fsync};
 
 pub(super) const PORT: Form = Form::Number(0, 65_535);
 pub(super) const SECONDS: Form = Form::Number(0, i32::MAX as i64);

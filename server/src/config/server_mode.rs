@@ -9,7 +9,6 @@ use super::Config;
 use super::directive::{Directive, Effect};
 use super::server::{directive, name_of, own, put_yes_no, yes_no};
 use super::syntax::Form;
-use crate::client::session::Address;
 
 const ALLOWED: &[(&str, Allowed)] =
     &[("no", Allowed::No), ("yes", Allowed::Yes), ("local", Allowed::Local)];
@@ -30,9 +29,9 @@ pub enum Allowed {
 }
 
 impl Allowed {
-    /// Whether the client at this address may use the feature.
-    pub fn admits(self, client: &Address) -> bool {
-        self == Self::Yes || self == Self::Local && client.is_local()
+    /// Whether a client may use the feature. `is_local` says whether it is on this machine.
+    pub(crate) fn admits(self, is_local: bool) -> bool {
+        self == Self::Yes || self == Self::Local && is_local
     }
 }
 
@@ -55,14 +54,14 @@ impl ServerMode {
     /// Refuses a CONFIG SET that names a protected setting, unless `enable-protected-configs` admits the client.
     pub(crate) fn check_config_set(
         &self,
-        client: &Address,
+        is_local: bool,
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
         let is_named = |name: &&str| {
             argv.iter().skip(2).step_by(2).any(|word| word.eq_ignore_ascii_case(name.as_bytes()))
         };
         match PROTECTED.into_iter().find(is_named) {
-            Some(name) if !self.protected_configs.admits(client) => {
+            Some(name) if !self.protected_configs.admits(is_local) => {
                 Err(settings::refusal(name, "can't set protected config"))
             }
             _ => Ok(()),

@@ -10,7 +10,7 @@ use steadfast_core::acl::{DEFAULT, KEEP_PASSWORDS, Part, RuleError, Users, hash_
 use super::Config;
 use super::secret::Secret;
 use super::start_values::DefaultDefinition;
-use crate::os::create_replacement;
+use crate::private_files::create_replacement;
 
 /// A `user` line: the name, and the rules behind it.
 pub type UserLine = (String, Vec<String>);
@@ -238,11 +238,6 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Str
     Err(errors.concat())
 }
 
-/// A user's line, as files and ACL LIST have it.
-pub(crate) fn line(name: &[u8], rules: &[Vec<u8>]) -> Vec<u8> {
-    [&b"user "[..], name, b" ", &rules.join(&b' ')].concat()
-}
-
 /// Writes an ACL file: whole, or not at all.
 ///
 /// # Errors
@@ -282,8 +277,10 @@ mod tests {
         file(text, |path, users| {
             let users = users.expect("it is sound");
             assert_eq!(users.get(b"bob").map(|bob| bob.permissions().len()), Some(3));
-            let lines: Vec<_> =
-                users.iter().map(|(name, user)| line(name, &user.rules())).collect();
+            let lines: Vec<_> = users
+                .iter()
+                .map(|(name, user)| crate::redis_format::acl_line(name, &user.rules()))
+                .collect();
             write(path, &lines).expect("there is room");
             assert_eq!(
                 read(path, true),

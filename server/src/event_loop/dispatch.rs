@@ -108,7 +108,7 @@ impl<C: Clock> Shell<C> {
                 if found.name() == "CONFIG|SET" {
                     self.config
                         .mode
-                        .check_config_set(&client.session.borrow().ends.client, argv)?;
+                        .check_config_set(client.session.borrow().ends.client.is_local(), argv)?;
                 }
             }
             Ok(found)

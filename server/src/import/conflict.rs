@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use steadfast_replication::storage::Origin;
 
-use super::first_start::{Import, is_one_of_several, own_files};
-use crate::config::Config;
+use super::first_start::{is_one_of_several, own_files};
+use crate::config::{Config, Import};
 use crate::os::logging::date;
 use crate::redis_format::{FileStatus, Files, KnownFiles, Names, is_from_save, written_at};
 

@@ -23,11 +23,11 @@ use super::copier::{Before, Copier};
 use super::metadata::Shared;
 use super::report::Tally;
 use super::{conflict, copy, read_through};
-use crate::config::Config;
+use crate::config::{Config, Import};
 use crate::event_loop::SharedShell;
 use crate::event_loop::connection::serve_client;
 use crate::os::logging::date;
-use crate::os::private_file;
+use crate::private_files::private_file;
 use crate::redis_format::{FileStatus, Files, KnownFiles, Names, is_reserved_name};
 use crate::replica::rdb_save::RdbDirectory;
 
@@ -302,19 +302,6 @@ fn is_wanted(config: &Config, files: &Files) -> bool {
         );
     }
     config.import_redis != Import::No && !is_one_of_several
-}
-
-/// What a node does with the files of a Redis at its first start.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Import {
-    /// It imports them, and does not start if anything would be missing.
-    Yes,
-    /// It imports them, but for what there is not here.
-    Supported,
-    /// It imports them, also in the place of its own data, if a later start finds an unknown RDB file or a newer append-only file.
-    Newer,
-    /// It leaves them alone.
-    No,
 }
 
 /// The mark is durable when this returns.

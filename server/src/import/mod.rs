@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use conflict::warn_of_dump_in_working_directory;
 pub(crate) use first_start::serve_first;
-pub use first_start::{Import, Predecessor, UNDER_WAY, predecessor, predecessor_in_memory};
+pub use first_start::{Predecessor, UNDER_WAY, predecessor, predecessor_in_memory};
 
 use copier::Copier;
 use feed::{Feed, Step};

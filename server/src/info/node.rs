@@ -45,7 +45,7 @@ pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
     let path = file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.into()));
     out.put("config_file", path.map(|path| path.display().to_string()).unwrap_or_default());
     out.put("io_threads_active", 0);
-    for (name, what) in crate::event_loop::listeners::lines(config) {
+    for (name, what) in config.listener_fields() {
         out.put(name, what);
     }
 }

@@ -17,6 +17,7 @@ use steadfast_core::acl::DEFAULT;
 use steadfast_core::entry::{By, Request, name};
 use steadfast_core::machine::StateMachine;
 
+use crate::private_files::private_file;
 use crate::run::Observer;
 
 /// The name of the mapped file. It exists only during a replay, and after the process has died in one.
@@ -49,8 +50,7 @@ impl Record {
         if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let mut file =
-            super::private_file().read(true).create_new(true).open(dir.join(FILE_NAME))?;
+        let mut file = private_file().read(true).create_new(true).open(dir.join(FILE_NAME))?;
         file.write_all(&[0; 8 * WORDS])?;
         let access = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: the kernel chooses an unused, page-aligned address, and the mapping is never removed. The file is new and long enough,

@@ -13,8 +13,8 @@ use steadfast_replication::ports::{self, Clock};
 
 #[cfg(target_os = "linux")]
 use super::dir_watch::{GRACE, Readers};
-use super::private_files::{DIRECTORY_MODE, private_file};
 use super::{SystemClock, fill_entropy};
+use crate::private_files::{DIRECTORY_MODE, private_file};
 
 /// A directory of files.
 #[derive(Debug)]

@@ -56,7 +56,7 @@ pub async fn stop_signal(dir: PathBuf) {
     let (Ok(mut signals), Ok(watched)) = (StopSignals::listen(), StopSignals::listen()) else {
         return std::future::pending().await;
     };
-    if let Err(error) = crate::run::thread("steadfast-watch", move || watch(watched, dir)) {
+    if let Err(error) = super::spawn_thread("steadfast-watch", move || watch(watched, dir)) {
         tracing::warn!("{error} The node runs without reporting slow log entries.");
     }
     signals.receive().await;

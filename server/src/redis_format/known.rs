@@ -12,7 +12,7 @@ use steadfast_core::rdb::crc64;
 
 use super::folder::Names;
 use super::version::Version;
-use crate::os::private_file;
+use crate::private_files::private_file;
 
 const LIST: &str = "redis-files";
 /// Bytes that are read at each end of an append-only file. Such a file only grows.

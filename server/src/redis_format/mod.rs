@@ -20,4 +20,5 @@ pub use input::{Input, ReadError};
 pub use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};
 pub use rdb::{Entry, Item, RdbReader, Usage, head, is_from_save};
 pub use value::Kind;
+pub(crate) use write::acl_line;
 pub use write::{FileKind, RdbWriter, Reads, write_state};

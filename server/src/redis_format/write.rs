@@ -9,7 +9,6 @@ use steadfast_core::rdb::{FOOTER_BYTES, crc64};
 use steadfast_core::snapshot::{Dumped, DumpedPart};
 
 use super::rdb::{FENCING_TOKEN, SAVE_MARKER, opcode};
-use crate::config::users;
 
 /// What Redis 7.0 reads; and, for hashes whose fields have deadlines, what 7.4 does.
 const VERSION: u16 = 10;
@@ -17,6 +16,11 @@ const VERSION_TIMED: u16 = 12;
 /// The type of those hashes.
 const HASH_TIMED: u8 = 24;
 const KEYS_AT_ONCE: &[u8] = b"1000";
+
+/// The definition of a user, as it appears in an ACL file, in ACL LIST and in a backup.
+pub(crate) fn acl_line(name: &[u8], rules: &[Vec<u8>]) -> Vec<u8> {
+    [&b"user "[..], name, b" ", &rules.join(&b' ')].concat()
+}
 
 /// Whether a state has hashes that Redis reads from 7.4 on, and a file must say so at its beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,7 +97,7 @@ impl RdbWriter {
         // As with Redis, `requirepass` alone does not follow the data to another server.
         let has_users = !state.users().have_only_requirepass();
         for (name, user) in state.users().iter().filter(|_| has_users) {
-            self.fact("steadfast-user", &users::line(name, &user.rules()), out);
+            self.fact("steadfast-user", &acl_line(name, &user.rules()), out);
         }
     }
 

@@ -20,7 +20,7 @@ use super::SharedShell;
 use super::connection::ConnectionSet;
 use crate::client::session::{Address, Ends};
 use crate::config::{Config, TlsSettings, address};
-use crate::run::RunError;
+use crate::errors::RunError;
 
 /// Pause after `accept` failed (no file descriptors), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -245,31 +245,4 @@ async fn accept<N: Listeners, C: Clock>(
             }
         }
     }
-}
-
-/// For the log: where clients come in.
-pub(crate) fn described(config: &Config) -> String {
-    let mut places = Vec::new();
-    if config.port > 0 {
-        places.push(format!("port {}", config.port));
-    }
-    if config.tls.port > 0 {
-        places.push(format!("port {} for TLS", config.tls.port));
-    }
-    if !config.unixsocket.is_empty() {
-        places.push(format!("the Unix socket {}", config.unixsocket));
-    }
-    format!("{}, {}", config.bind, places.join(", "))
-}
-
-/// The same for INFO, as Redis has it: a field each, whose number is that of its kind.
-pub(crate) fn lines(config: &Config) -> impl Iterator<Item = (String, String)> {
-    let hosts = config.bind.split_ascii_whitespace().map(|host| format!(",bind={host}"));
-    let hosts: String = hosts.collect();
-    let kinds = [
-        (config.port > 0).then(|| format!("name=tcp{hosts},port={}", config.port)),
-        (!config.unixsocket.is_empty()).then(|| format!("name=unix,bind={}", config.unixsocket)),
-        (config.tls.port > 0).then(|| format!("name=tls{hosts},port={}", config.tls.port)),
-    ];
-    (0..).zip(kinds).filter_map(|(number, kind)| Some((format!("listener{number}"), kind?)))
 }

@@ -232,7 +232,7 @@ impl<N: Listeners, C: Clock> Reconfigure for ListenerSet<N, C> {
                 }
                 return Err(error);
             }
-            tracing::info!("listening for clients on {}", super::described(after));
+            tracing::info!("listening for clients on {}", after.describe_listeners());
         }
         if let Some(renew) = renewal {
             renew();

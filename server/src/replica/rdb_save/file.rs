@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use crate::os::{create_private_directory, private_file};
+use crate::private_files::{create_private_directory, private_file};
 use crate::redis_format::{Converter, FileKind, FileStatus, Fingerprint, KnownFiles, Reads};
 
 /// The file is synced after this many bytes. That bounds its dirty pages, and how long it can delay a sync of the log.

@@ -44,8 +44,9 @@ const CRATES: [Crate; 4] = [
         folder: "server",
         modules_max: 22,
         layers: &[
-            &["errors", "resp", "lifecycle"],
-            &["config", "redis_format"],
+            &["errors", "resp", "lifecycle", "private_files"],
+            &["redis_format"],
+            &["config"],
             &["ports"],
             &["client", "os"],
             &["stats", "tracking"],

@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::process::geteuid;
 
 /// The permissions of a new data directory.
-pub(super) const DIRECTORY_MODE: u32 = 0o700;
+pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 const PERMISSION_BITS: u32 = 0o7777;
 const GROUP_AND_OTHERS: u32 = 0o077;

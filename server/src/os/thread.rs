@@ -1,0 +1,25 @@
+//! Threads that run an async runtime of their own.
+
+use tokio::runtime::{Builder, LocalOptions};
+
+use crate::errors::RunError;
+
+/// Starts a thread that runs one future to completion. Returns when the thread's runtime has been built.
+pub(crate) fn spawn_thread<F: Future<Output = ()>>(
+    name: &'static str,
+    work: impl FnOnce() -> F + Send + 'static,
+) -> Result<(), RunError> {
+    let failed = |source| RunError::Thread { name, source };
+    let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+    let run = move || {
+        let options = LocalOptions::default();
+        let runtime = match Builder::new_current_thread().enable_all().build_local(options) {
+            Ok(runtime) => runtime,
+            Err(error) => return drop(sender.send(error)),
+        };
+        drop(sender);
+        runtime.block_on(work());
+    };
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).map_err(failed)?;
+    receiver.recv().map_or(Ok(()), |error| Err(failed(error)))
+}
