@@ -5,7 +5,8 @@ use crate::base::error::Result;
 use crate::base::reply::Reply;
 use crate::machine::blocking::{Awaits, Blocking, NothingCame};
 use crate::spec::args::Args;
-use crate::txn::{Txn, TypeName, View};
+use crate::txn::{Txn, View};
+use crate::types::value::TypeName;
 
 mod bitmap;
 mod connection;

@@ -11,8 +11,8 @@ use core::ops::Range;
 use super::slot::{GROUP_SLOTS, SlotRef};
 use crate::base::coverage::{self, Mark};
 use crate::base::key_hash::SLOTS;
-use crate::types::value::{Item, Value};
-use crate::types::{BoxedSet, Grave, HashForm, Set, Zset};
+use crate::types::Grave;
+use crate::types::value::Item;
 
 /// Estimated bytes of a kept item, beside its key and value.
 const KEPT_ITEM_BYTES: usize = 160;
@@ -106,16 +106,7 @@ impl Frozen {
             }
             coverage::reached(Mark::SnapshotKeptKey);
             let mut item = item.to_item();
-            match &mut item.record.value {
-                // What is not written down: every change would copy some of it.
-                Value::Zset(Zset::Large(zset)) => zset.forget_scores(),
-                Value::Hash(hash) => {
-                    if let HashForm::Timed(timed) = hash.form_mut() {
-                        timed.forget_due();
-                    }
-                }
-                _ => {}
-            }
+            item.record.value.drop_indexes(); // every later change would copy a part of them
             self.bytes += item.as_ref().used_bytes();
             kept.items.insert(position, Box::new(item));
         }
@@ -144,7 +135,7 @@ impl Frozen {
                 kept.record.value.bury(grave);
             }
             if let Some(kept) = kept.items.get_mut(&item) {
-                forget_front(&mut kept.record.value, entries, grave);
+                kept.record.value.drop_written(entries, grave);
             }
         }
         written
@@ -173,22 +164,4 @@ impl Frozen {
 /// The entry of a slot, if a slot of its group has changed.
 fn entry<T>(groups: &mut [Vec<T>], number: usize) -> Option<&mut T> {
     groups.get_mut(number / GROUP_SLOTS)?.get_mut(number % GROUP_SLOTS)
-}
-
-/// So many entries of a value are written. Lists and streams change at their ends: little of them is there twice.
-fn forget_front(value: &mut Value, entries: usize, grave: &mut Grave) {
-    match value {
-        Value::Zset(Zset::Large(zset)) => zset.forget_front(entries, grave),
-        Value::Hash(hash) => match hash.form_mut() {
-            HashForm::Large(sorted) => sorted.forget_front(entries, grave),
-            HashForm::Timed(timed) => timed.forget_front(entries, grave),
-            HashForm::Small(_) => {}
-        },
-        Value::Set(Set::Boxed(boxed)) => {
-            if let BoxedSet::Large(sorted) = &mut **boxed {
-                sorted.forget_front(entries, grave);
-            }
-        }
-        _ => {}
-    }
 }

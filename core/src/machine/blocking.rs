@@ -22,8 +22,8 @@ use crate::script::Surroundings;
 use crate::state::permissions::{Attempt, Context};
 use crate::state::pubsub::Subscriber;
 use crate::state::waiters::{Source, Waiter};
-use crate::txn::{TypeName, View};
-use crate::types::value::NEVER;
+use crate::txn::View;
+use crate::types::value::{NEVER, TypeName};
 
 const UNBLOCKED: ReplyError = ReplyError::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
@@ -155,9 +155,7 @@ impl StateMachine {
     fn next_to_serve(&self, db: usize, key: &[u8], from: u64) -> Option<(u64, Option<TypeName>)> {
         let kind = self.type_at(db, key);
         let next = match kind {
-            Some(TypeName::List | TypeName::Zset | TypeName::Stream) => {
-                self.next_in_line(db, key, from)
-            }
+            Some(kind) if kind.is_queue() => self.next_in_line(db, key, from),
             _ => self.keyspace.waiters.ending_with(db, key, from),
         };
         next.map(|number| (number, kind))

@@ -105,7 +105,12 @@ pub(crate) fn dump_bytes_max(value: &Value) -> usize {
             NODE_COPIES
                 * (value.used_bytes() + fields.map(|(name, _)| name.len() + 2).sum::<usize>())
         }
-        _ => value.used_bytes(),
+        Value::Short { .. }
+        | Value::Exact(_)
+        | Value::Growing(_)
+        | Value::Hash(_)
+        | Value::Set(_)
+        | Value::Zset(_) => value.used_bytes(),
     }
 }
 
@@ -174,7 +179,7 @@ mod tests {
 
     use super::*;
     use crate::base::rng::Rng;
-    use crate::txn::TypeName;
+    use crate::types::value::TypeName;
     use crate::types::{End, Hash, Id, List, Set, Stream, Zset};
 
     fn restore(payload: &[u8]) -> Result<Value, Refusal> {

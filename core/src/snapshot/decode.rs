@@ -18,11 +18,12 @@ use crate::machine::{GatewayState, StateMachine};
 use crate::rdb::{self, DeferredValue};
 use crate::script::functions::Library;
 use crate::script::sha1_hex;
-use crate::state::eviction::TtlClass;
+
 use crate::state::gateways::{Dropped, Gateway};
 use crate::state::pubsub::{Kind, Subscriber};
 use crate::state::waiters::{Source, Waiter};
-use crate::types::value::{Item, NEVER, Record, Value, tag};
+use crate::types::collection::Layout;
+use crate::types::value::{Item, NEVER, Record, TtlClass, TypeName, Value, tag};
 
 /// A section's body as it is read.
 struct Body<'a>(&'a [u8]);
@@ -526,8 +527,13 @@ fn slot_section(
         let class = if kind & tag::LOCK == 0 { 0 } else { body.number(1)? as u8 };
         let (lock_ttl, kind) = (TtlClass::from_byte(class), kind & !tag::LOCK);
         let (key, length) = (body.number(4)? as usize, body.number(4)? as usize);
-        let first = if tag::NUMBERED.contains(&kind) { body.u64()? as i64 } else { 0 };
-        let mut value = Reading::new(kind, length, first)?;
+        let (type_name, encoding) =
+            TypeName::of_tag(kind).ok_or(SnapshotError::Damaged("a value of unknown type"))?;
+        let first = match encoding.layout {
+            Layout::Bytes | Layout::Tree => 0,
+            Layout::NumberedTree | Layout::TwoTrees => body.u64()? as i64,
+        };
+        let mut value = Reading::new((type_name, encoding), length, first)?;
         let key = body.take(key)?.to_vec();
         body.0 = value.feed(body.0)?;
         let value_to_come = Value::string(b"");

@@ -12,12 +12,12 @@ use crate::base::key_hash::SLOTS;
 use crate::base::xxh3::xxh3_64;
 use crate::keyspace::cow::{Frozen, Written};
 use crate::machine::StateMachine;
-use crate::state::eviction::TtlClass;
+
 use crate::state::pubsub::Piece;
 use crate::state::scrub::Decay;
 use crate::state::{Database, Keyspace};
 use crate::types::digest::deletion_term;
-use crate::types::value::{Content, Item, ItemRef, NEVER};
+use crate::types::value::{Content, Item, ItemRef, NEVER, TtlClass};
 use crate::types::value_reader::{Reached, read_piece};
 
 /// Slots without a key that cost as much as a byte written.

@@ -5,19 +5,18 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::SnapshotError;
-use crate::base::canary::{Canary, is_planted};
+
 use crate::base::stamp::Now;
 use crate::rdb::{self, DeferredValue};
-use crate::types::value::{Content, Value, tag};
-use crate::types::{
-    BoxedSet, Hash, HashForm, Ints, List, ListTree, Packed, Set, Sorted, Stream, Timed, Zset,
-    ZsetTree, length_and_rest,
-};
+use crate::types::collection::{Encoding, Layout};
+use crate::types::length_and_rest;
+use crate::types::value::{Content, TypeName, Value};
 
 /// A value that is being read.
 #[derive(Debug)]
 pub(super) enum Reading {
     Bytes {
+        type_name: TypeName,
         tag: u8,
         length: usize,
         bytes: Vec<u8>,
@@ -34,44 +33,22 @@ pub(super) enum Reading {
     },
 }
 
-const UNKNOWN: SnapshotError = SnapshotError::Damaged("a value of unknown type");
 const NO_VALUE: SnapshotError = SnapshotError::Damaged("a value that is none of its type");
 
 impl Reading {
-    /// The value of a type and form; `first` numbers the elements of a list that is a tree. Of a hash it says how many fields have
-    /// deadlines, and of a stream how long its ledger is.
-    pub(crate) fn new(tag: u8, length: usize, first: i64) -> Result<Self, SnapshotError> {
-        let mut ends = 0;
-        if [tag::HASH_TIMED_SMALL, tag::HASH_TIMED_LARGE, tag::STREAM].contains(&tag) {
-            ends = usize::try_from(first).map_err(|_| NO_VALUE)?;
-        }
-        let value = match tag {
-            tag::STRING
-            | tag::LIST_SMALL
-            | tag::HASH_SMALL
-            | tag::SET_INTS
-            | tag::SET_SMALL
-            | tag::ZSET_SMALL => None,
-            tag::LIST_LARGE | tag::LIST_QUICK => {
-                let list = ListTree::numbered_from(first, tag == tag::LIST_QUICK);
-                Some(Value::List(List::Large(Box::new(list))))
-            }
-            tag::HASH_LARGE => Some(Value::Hash(Hash::of_sorted(Sorted::default()))),
-            tag::HASH_TIMED_SMALL | tag::HASH_TIMED_LARGE => {
-                let timed = Timed::of(Sorted::default(), tag == tag::HASH_TIMED_SMALL);
-                Some(Value::Hash(Hash::of_timed(timed)))
-            }
-            tag::SET_LARGE => Some(Value::Set(Set::of_sorted(Sorted::default()))),
-            tag::ZSET_LARGE => Some(Value::Zset(Zset::Large(Box::<ZsetTree>::default()))),
-            tag::STREAM => Some(Value::Stream(Box::<Stream>::default())),
-            _ => return Err(UNKNOWN),
+    /// Begins to read a value of `length` bytes or entries. The meaning of `first` depends on the encoding's [`Layout`].
+    pub(super) fn new(
+        (type_name, Encoding { tag, layout, .. }): (TypeName, Encoding),
+        length: usize,
+        first: i64,
+    ) -> Result<Self, SnapshotError> {
+        let ends = match layout {
+            Layout::Bytes => return Ok(Self::Bytes { type_name, tag, length, bytes: Vec::new() }),
+            Layout::Tree | Layout::NumberedTree => 0,
+            Layout::TwoTrees => usize::try_from(first).map_err(|_| NO_VALUE)?,
         };
-        Ok(match value {
-            None => Self::Bytes { tag, length, bytes: Vec::new() },
-            Some(value) => {
-                Self::Entries { value, left: length, ends, part: Vec::new(), deferred: None }
-            }
-        })
+        let value = type_name.begin_decoding(tag, first);
+        Ok(Self::Entries { value, left: length, ends, part: Vec::new(), deferred: None })
     }
 
     /// Takes what there is of it; answers what stands behind it.
@@ -85,7 +62,7 @@ impl Reading {
             Self::Entries { value, left, ends, part, deferred } => {
                 let mut push = |entry: &[u8], is_end| match deferred {
                     Some(deferred) => deferred.push(entry, is_end),
-                    None => push_entry(value, entry, is_end),
+                    None => value.decode_entry(entry, is_end),
                 };
                 let mut rest = piece;
                 while *left > 0 && !rest.is_empty() {
@@ -113,9 +90,7 @@ impl Reading {
             }
             Self::Entries { value, .. } => {
                 rdb::parts::put_elements(out, value);
-                if let Ok(Self::Entries { value: empty, .. }) = Self::new(tag, 0, 0) {
-                    *value = empty;
-                }
+                *value = value.type_name().begin_decoding(tag, 0);
             }
         }
     }
@@ -125,7 +100,12 @@ impl Reading {
     pub(super) fn defer(&mut self, now: Now) -> Option<&mut Option<Box<DeferredValue>>> {
         let Self::Entries { value, deferred, .. } = self else { return None };
         if let Content::Entries { tree, ends: Some(ends), .. } = value.content() {
-            let mut taken = DeferredValue::new(matches!(value, Value::Stream(_)), now);
+            let is_stream = match value.type_name() {
+                TypeName::Stream => true,
+                TypeName::Hash => false,
+                TypeName::String | TypeName::List | TypeName::Set | TypeName::Zset => return None,
+            };
+            let mut taken = DeferredValue::new(is_stream, now);
             let elements = tree.iter_from(0).map(|entry| (entry, false));
             for (entry, is_end) in elements.chain(ends.iter_from(0).map(|entry| (entry, true))) {
                 taken.push(entry, is_end); // it was checked when it was read
@@ -138,7 +118,9 @@ impl Reading {
     /// The value, which is whole.
     pub(super) fn finish(self) -> Result<Value, SnapshotError> {
         match self {
-            Self::Bytes { tag, bytes, .. } => of_bytes(tag, &bytes).ok_or(NO_VALUE),
+            Self::Bytes { type_name, tag, bytes, .. } => {
+                type_name.decode_bytes(tag, &bytes).ok_or(NO_VALUE)
+            }
             Self::Entries { value, .. } => Ok(value),
         }
     }
@@ -177,45 +159,4 @@ fn feed_entry<'b>(
         part.clear();
     }
     Ok(rest)
-}
-
-fn push_entry(value: &mut Value, entry: &[u8], is_end: bool) -> bool {
-    match value {
-        Value::List(List::Large(list)) => {
-            list.push(entry);
-            true
-        }
-        Value::Hash(hash) => match hash.form_mut() {
-            HashForm::Small(_) => false,
-            HashForm::Large(sorted) => Sorted::is_entry(entry, true) && sorted.push(entry),
-            HashForm::Timed(_) if is_end && is_planted(Canary::SnapshotLacksFieldEnds) => true,
-            HashForm::Timed(timed) => timed.push(entry, is_end),
-        },
-        Value::Set(Set::Boxed(boxed)) => match &mut **boxed {
-            BoxedSet::Large(sorted) => Sorted::is_entry(entry, false) && sorted.push(entry),
-            BoxedSet::Ints(_) => false,
-        },
-        Value::Zset(Zset::Large(zset)) => zset.push(entry),
-        Value::Stream(stream) => stream.push(entry, is_end),
-        _ => false,
-    }
-}
-
-fn of_bytes(tag: u8, bytes: &[u8]) -> Option<Value> {
-    match tag {
-        tag::STRING => Some(Value::string(bytes)),
-        tag::SET_INTS => Some(Value::Set(Set::of_ints(Ints::checked(bytes)?))),
-        tag::ZSET_SMALL => Some(Value::Zset(Zset::checked(bytes)?)),
-        _ => {
-            let (packed, count) = Packed::checked(bytes)?;
-            match tag {
-                tag::LIST_SMALL => Some(Value::List(List::Small(packed))),
-                tag::SET_SMALL => Some(Value::Set(Set::Small(packed))),
-                tag::HASH_SMALL if count.is_multiple_of(2) => {
-                    Some(Value::Hash(Hash::Small(packed)))
-                }
-                _ => None,
-            }
-        }
-    }
 }

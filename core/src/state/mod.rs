@@ -41,7 +41,7 @@ pub(crate) use memory::Limits;
 pub(crate) use rollback::Start;
 
 use databases::Databases;
-use eviction::{LockUsage, Room, TtlClass};
+use eviction::{LockUsage, Room};
 use local::lazy_free::Reclaim;
 use local::lru::Accesses;
 use local::prefetch::Prefetched;
@@ -69,7 +69,7 @@ use crate::script::functions::Libraries;
 use crate::types::digest::{deletion_term, rehashed_range};
 use crate::types::hyperloglog::Estimates;
 use crate::types::value::{
-    INLINE_STRING_MAX, Inline, ItemRef, NEVER, Record, RecordRef, Value, ValueRef,
+    INLINE_STRING_MAX, Inline, ItemRef, NEVER, Record, RecordRef, TtlClass, Value, ValueRef,
 };
 use crate::types::{Grave, Journal};
 

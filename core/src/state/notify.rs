@@ -13,6 +13,7 @@ use crate::base::error::Result;
 use crate::base::glob;
 use crate::base::number::int_bytes;
 use crate::commands::{CommandSpec, keys_of};
+use crate::types::value::TypeName;
 
 /// The length of `__keyspace@15__:`, which precedes the key in the channel of a notification.
 const CHANNEL_PREFIX_BYTES: usize = 16;
@@ -32,6 +33,20 @@ pub(crate) enum Class {
     New = 10,
     /// A key that was read and is not there. Where this is heard, reads go through the log.
     Missed = 13,
+}
+
+impl Class {
+    /// The class of the events that commands on a type publish.
+    pub(crate) const fn of(type_name: TypeName) -> Self {
+        match type_name {
+            TypeName::String => Self::String,
+            TypeName::List => Self::List,
+            TypeName::Hash => Self::Hash,
+            TypeName::Set => Self::Set,
+            TypeName::Zset => Self::Zset,
+            TypeName::Stream => Self::Stream,
+        }
+    }
 }
 
 /// The letters of `notify-keyspace-events`, in the order in which it shows them. Modules (`d`) have no events.

@@ -3,7 +3,6 @@
 //! How commands reach the state: `View` for reads, `Txn` for writes. Handlers see nothing else.
 
 mod charges;
-mod collection;
 mod functions;
 mod hyperloglog;
 mod prefetch;
@@ -18,7 +17,6 @@ use alloc::borrow::Cow;
 use alloc::sync::Arc;
 
 pub(crate) use charges::temporary_bytes;
-pub(crate) use collection::Collection;
 
 use charges::Arguments;
 use scripting::ScriptRun;
@@ -43,29 +41,13 @@ use crate::state::notify::Class;
 use crate::state::pubsub::{Kind, Subscriber};
 use crate::state::settings::Settings;
 use crate::state::{Keyspace, Place};
-use crate::types::value::{CollectionRef, ItemRef, NEVER, Value, ValueRef};
+use crate::types::collection::Collection;
+use crate::types::value::{CollectionRef, ItemRef, NEVER, TypeName, Value, ValueRef};
 
 /// What a read may answer in the log, where each node copies it.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 /// What it costs to look at a key in terms of entries: it stands elsewhere than its place.
 const KEY_VISITS: usize = 2;
-
-/// The type of a value, as TYPE names it. Grows with the data types.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TypeName {
-    /// `string`
-    String,
-    /// `list`
-    List,
-    /// `hash`
-    Hash,
-    /// `set`
-    Set,
-    /// `zset`
-    Zset,
-    /// `stream`
-    Stream,
-}
 
 /// What a write does to the expiry of the key it sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -540,7 +522,7 @@ impl<'a> Txn<'a> {
             if !value.is_empty() {
                 self.notify_new(key);
                 self.keyspace.set(self.db, key, value.into(), NEVER);
-                self.notify(T::EVENTS, event, key);
+                self.notify(Class::of(T::TYPE), event, key);
             }
             return Ok(outcome);
         };
@@ -560,7 +542,7 @@ impl<'a> Txn<'a> {
         });
         if has_changed {
             self.keyspace.note_copies(copied);
-            self.notify(T::EVENTS, event, key);
+            self.notify(Class::of(T::TYPE), event, key);
         }
         if is_empty {
             self.keyspace.remove(place);
@@ -579,7 +561,7 @@ impl<'a> Txn<'a> {
         } else {
             self.notify_new(key);
             self.keyspace.set(self.db, key, value.into(), NEVER);
-            self.notify(T::EVENTS, event, key);
+            self.notify(Class::of(T::TYPE), event, key);
         }
         count
     }

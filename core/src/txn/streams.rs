@@ -1,8 +1,9 @@
 //! What commands on streams need beside what all collections do.
 
-use super::{Collection, Txn, Value};
+use super::Txn;
 use crate::base::error::{ReplyError, Result};
 use crate::types::Stream;
+use crate::types::value::{Value, Variant};
 
 /// Places in a stream's trees that a command may edit for each id that it names.
 const LEDGER_EDITS: usize = 2;

@@ -4,8 +4,8 @@ use super::{Expiry, Txn};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::error::{ReplyError, Result};
 use crate::base::stamp::UnixMillis;
-use crate::state::eviction::TtlClass;
-use crate::types::value::{NEVER, Value};
+
+use crate::types::value::{NEVER, TtlClass, Value};
 
 /// Bytes that setting a key takes beside its name and value: its place, and its undo record.
 const KEY_BYTES: usize = 192;

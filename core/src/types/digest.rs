@@ -4,9 +4,8 @@
 
 use alloc::vec::Vec;
 
-use super::value::{Content, ItemRef};
+use super::value::{Content, ItemRef, TtlClass};
 use crate::base::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
-use crate::state::eviction::TtlClass;
 
 /// Values up to this length are hashed together with their facts.
 const WHOLE_BYTES_MAX: usize = 1024;

@@ -3,11 +3,14 @@
 
 use alloc::boxed::Box;
 
+use super::btree::free_queue::Grave;
+use super::collection::{Collection, Encoding, Layout};
+
 use super::btree::{Iter, Tree};
 use super::hash_ttl::{Lasting, Timed};
 use super::packed::{Entries, Packed};
 use super::sorted::{Sorted, beginning_of, word_and_rest};
-use super::value::NEVER;
+use super::value::{Content, NEVER, tag};
 use super::{FIELDS_MAX, is_small_word};
 use crate::base::canary::{Canary, is_planted};
 
@@ -190,28 +193,6 @@ impl Hash {
         }
     }
 
-    /// The trees that it is made of: there are none of a small one.
-    #[inline]
-    pub(crate) fn trees(&self) -> [Option<&Tree>; 3] {
-        match self.form() {
-            Form::Small(_) => [None; 3],
-            Form::Large(sorted) => [Some(sorted.entries()), None, None],
-            Form::Timed(timed) => timed.trees().map(Some),
-        }
-    }
-
-    /// The same, taken out.
-    pub(crate) fn into_trees(self) -> impl Iterator<Item = Tree> {
-        let trees = match self {
-            Self::Small(_) => [None, None, None],
-            Self::Boxed(boxed) => match *boxed {
-                Boxed::Large(sorted) => [Some(sorted.into_entries()), None, None],
-                Boxed::Timed(timed) => timed.into_trees().map(Some),
-            },
-        };
-        trees.into_iter().flatten()
-    }
-
     pub(crate) fn len(&self) -> usize {
         self.as_ref().len()
     }
@@ -313,6 +294,117 @@ impl Hash {
     fn enlarge(&mut self) {
         let entries = self.iter().map(|(field, value)| [&*beginning_of(field), value].concat());
         *self = Self::of_sorted(Sorted::of(entries.collect()));
+    }
+}
+
+impl Collection for Hash {
+    const NAME: &'static str = "hash";
+    const ENCODINGS: &'static [Encoding] = &[
+        Encoding::new(tag::HASH_SMALL, "listpack", Layout::Bytes),
+        Encoding::new(tag::HASH_LARGE, "hashtable", Layout::Tree),
+        Encoding::new(tag::HASH_TIMED_SMALL, "listpackex", Layout::TwoTrees),
+        Encoding::new(tag::HASH_TIMED_LARGE, "hashtable", Layout::TwoTrees),
+    ];
+    const IS_QUEUE: bool = false;
+    const SECOND_TREES: usize = 2; // deadlines are ordered by field and by time
+    const EDITS: usize = 1;
+
+    fn view(&self) -> HashRef<'_> {
+        self.as_ref()
+    }
+
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    #[inline]
+    fn tag(&self) -> u8 {
+        match self.form() {
+            Form::Small(_) => tag::HASH_SMALL,
+            Form::Large(_) => tag::HASH_LARGE,
+            Form::Timed(timed) if timed.is_small() => tag::HASH_TIMED_SMALL,
+            Form::Timed(_) => tag::HASH_TIMED_LARGE,
+        }
+    }
+
+    #[inline]
+    fn content(&self) -> Content<'_> {
+        match self.form() {
+            Form::Small(packed) => Content::Bytes(packed.bytes()),
+            Form::Large(sorted) => Content::of_sorted(sorted),
+            Form::Timed(timed) => {
+                let (fields, ends) = (timed.fields(), timed.ends());
+                let sum = fields.sum().wrapping_add(ends.sum());
+                Content::of_two_trees(fields.entries(), ends.entries(), sum)
+            }
+        }
+    }
+
+    #[inline]
+    fn all_trees(&self) -> [Option<&Tree>; 3] {
+        match self.form() {
+            Form::Small(_) => [None; 3],
+            Form::Large(sorted) => [Some(sorted.entries()), None, None],
+            Form::Timed(timed) => timed.trees().map(Some),
+        }
+    }
+
+    #[inline]
+    fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
+        match self.form_mut() {
+            Form::Small(_) => [None, None, None],
+            Form::Large(sorted) => [Some(sorted.entries_mut()), None, None],
+            Form::Timed(timed) => timed.trees_mut().map(Some),
+        }
+    }
+
+    fn free_later(self, queue: &mut Grave) {
+        let Self::Boxed(boxed) = self else { return };
+        match *boxed {
+            Boxed::Large(sorted) => queue.bury(sorted.into_entries()),
+            Boxed::Timed(timed) => timed.into_trees().into_iter().for_each(|tree| queue.bury(tree)),
+        }
+    }
+
+    fn decode_bytes(_: u8, bytes: &[u8]) -> Option<Self> {
+        let (packed, count) = Packed::checked(bytes)?;
+        count.is_multiple_of(2).then_some(Self::Small(packed))
+    }
+
+    fn begin_decoding(tag: u8, _: i64) -> Self {
+        if tag == tag::HASH_LARGE {
+            Self::of_sorted(Sorted::default())
+        } else {
+            Self::of_timed(Timed::of(Sorted::default(), tag == tag::HASH_TIMED_SMALL))
+        }
+    }
+
+    fn decode_entry(&mut self, entry: &[u8], is_deadline: bool) -> bool {
+        match self.form_mut() {
+            Form::Small(_) => false,
+            Form::Large(sorted) => Sorted::is_entry(entry, true) && sorted.push(entry),
+            Form::Timed(_) if is_deadline && is_planted(Canary::SnapshotLacksFieldEnds) => true,
+            Form::Timed(timed) => timed.push(entry, is_deadline),
+        }
+    }
+
+    fn index_agrees(&self, entry: &[u8], is_deadline: bool) -> Option<bool> {
+        let Form::Timed(timed) = self.form() else { return None };
+        is_deadline.then(|| timed.agrees(entry))
+    }
+
+    fn drop_indexes(&mut self) {
+        if let Form::Timed(timed) = self.form_mut() {
+            timed.forget_due();
+        }
+    }
+
+    fn drop_written(&mut self, count: usize, queue: &mut Grave) {
+        match self.form_mut() {
+            Form::Small(_) => {}
+            Form::Large(sorted) => sorted.forget_front(count, queue),
+            Form::Timed(timed) => timed.forget_front(count, queue),
+        }
     }
 }
 

@@ -4,8 +4,11 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::btree::free_queue::Grave;
 use super::btree::{Iter, IterBack, Tree};
+use super::collection::{Collection, Encoding, Layout};
 use super::packed::{Entries, Packed, size_of_entry};
+use super::value::{Content, tag};
 use crate::base::xxh3::xxh3_128_with_seed;
 
 /// Bytes of a small list: beyond this a tree changes faster. Nobody sees the difference.
@@ -330,6 +333,84 @@ impl List {
             let limit = LISTPACK_BYTES_MAX / if large.is_quick { 2 } else { 1 };
             large.is_quick = large.elements.bytes() + 2 * large.elements.len() > limit;
         }
+    }
+}
+
+impl Collection for List {
+    const NAME: &'static str = "list";
+    const ENCODINGS: &'static [Encoding] = &[
+        Encoding::new(tag::LIST_SMALL, "listpack", Layout::Bytes),
+        Encoding::new(tag::LIST_LARGE, "listpack", Layout::NumberedTree),
+        Encoding::new(tag::LIST_QUICK, "quicklist", Layout::NumberedTree),
+    ];
+    const IS_QUEUE: bool = true;
+    const EDITS: usize = 0;
+
+    fn view(&self) -> &Self {
+        self
+    }
+
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    #[inline]
+    fn tag(&self) -> u8 {
+        match self {
+            Self::Small(_) => tag::LIST_SMALL,
+            Self::Large(list) if list.is_quick() => tag::LIST_QUICK,
+            Self::Large(_) => tag::LIST_LARGE,
+        }
+    }
+
+    #[inline]
+    fn content(&self) -> Content<'_> {
+        match self {
+            Self::Small(packed) => Content::Bytes(packed.bytes()),
+            Self::Large(list) => {
+                let (tree, first) = (list.elements(), Some(list.first()));
+                Content::Entries { tree, first, sum: list.sum(), ends: None }
+            }
+        }
+    }
+
+    #[inline]
+    fn all_trees(&self) -> [Option<&Tree>; 3] {
+        let Self::Large(list) = self else { return [None; 3] };
+        [Some(list.elements()), None, None]
+    }
+
+    #[inline]
+    fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
+        let Self::Large(list) = self else { return [None, None, None] };
+        [Some(list.elements_mut()), None, None]
+    }
+
+    fn free_later(self, queue: &mut Grave) {
+        if let Self::Large(list) = self {
+            queue.bury(list.into_elements());
+        }
+    }
+
+    fn decode_bytes(_: u8, bytes: &[u8]) -> Option<Self> {
+        Packed::checked(bytes).map(|(packed, _)| Self::Small(packed))
+    }
+
+    fn begin_decoding(tag: u8, first: i64) -> Self {
+        Self::Large(Box::new(Large::numbered_from(first, tag == tag::LIST_QUICK)))
+    }
+
+    fn decode_entry(&mut self, entry: &[u8], _: bool) -> bool {
+        let Self::Large(list) = self else { return false };
+        list.push(entry);
+        true
+    }
+
+    fn digest_term(&self, rank: usize, entry: &[u8]) -> u128 {
+        let Self::Large(list) = self else {
+            unreachable!("the content of a small list has no entries")
+        };
+        element_term(list.first().wrapping_add(rank as i64), entry)
     }
 }
 

@@ -10,6 +10,7 @@
 
 pub(crate) mod bitmap;
 mod btree;
+pub(crate) mod collection;
 pub(crate) mod digest;
 pub(crate) mod geo;
 mod hash;
@@ -32,14 +33,14 @@ pub(crate) use btree::{Journal, Tree};
 pub(crate) use hash::{Form as HashForm, Hash, HashRef};
 pub(crate) use hash_ttl::Timed;
 pub(crate) use intset::{Ints, IntsRef};
-pub(crate) use list::{End, Large as ListTree, List, element_term};
+pub(crate) use list::{End, List};
 pub(crate) use packed::{Packed, length_and_rest, put_length};
-pub(crate) use set::{Boxed as BoxedSet, Set, SetRef};
+pub(crate) use set::{Set, SetRef};
 pub(crate) use sorted::{Sorted, term as entry_term};
 pub(crate) use stream::{
     Consumer, DELIVERIES_MAX, Entry, Group, Id, Ledger, NodeLimits, Pending, Stream,
 };
-pub(crate) use zset::{Large as ZsetTree, Zset, ZsetRef};
+pub(crate) use zset::{Zset, ZsetRef};
 
 /// Members of a small set or sorted set: `set-max-listpack-entries` and `zset-max-listpack-entries`. Of hashes there may be more.
 const SMALL_ENTRIES_MAX: usize = 128;

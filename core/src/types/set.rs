@@ -5,10 +5,13 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ptr;
 
-use super::btree::Iter;
+use super::btree::free_queue::Grave;
+use super::btree::{Iter, Tree};
+use super::collection::{Collection, Encoding, Layout};
 use super::intset::{Ints, IntsRef};
 use super::packed::{Entries, Packed};
 use super::sorted::{Sorted, beginning_of, word_and_rest};
+use super::value::{Content, tag};
 use super::{INTS_MAX, SMALL_ENTRIES_MAX, is_small_word};
 use crate::base::number::{int_bytes, parse_int};
 
@@ -267,6 +270,86 @@ impl Set {
     fn enlarge(&mut self) {
         let entries = self.iter().map(|member| beginning_of(&member)).collect();
         *self = Self::of_sorted(Sorted::of(entries));
+    }
+}
+
+impl Collection for Set {
+    const NAME: &'static str = "set";
+    const ENCODINGS: &'static [Encoding] = &[
+        Encoding::new(tag::SET_INTS, "intset", Layout::Bytes),
+        Encoding::new(tag::SET_SMALL, "listpack", Layout::Bytes),
+        Encoding::new(tag::SET_LARGE, "hashtable", Layout::Tree),
+    ];
+    const IS_QUEUE: bool = false;
+    const EDITS: usize = 1;
+
+    fn view(&self) -> SetRef<'_> {
+        self.as_ref()
+    }
+
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    #[inline]
+    fn tag(&self) -> u8 {
+        match self.as_ref() {
+            SetRef::Ints(_) => tag::SET_INTS,
+            SetRef::Small(_) => tag::SET_SMALL,
+            SetRef::Large(_) => tag::SET_LARGE,
+        }
+    }
+
+    #[inline]
+    fn content(&self) -> Content<'_> {
+        match self.as_ref() {
+            SetRef::Ints(ints) => Content::Bytes(ints.bytes()),
+            SetRef::Small(bytes) => Content::Bytes(bytes),
+            SetRef::Large(sorted) => Content::of_sorted(sorted),
+        }
+    }
+
+    #[inline]
+    fn all_trees(&self) -> [Option<&Tree>; 3] {
+        let SetRef::Large(sorted) = self.as_ref() else { return [None; 3] };
+        [Some(sorted.entries()), None, None]
+    }
+
+    #[inline]
+    fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
+        let FormMut::Large(sorted) = self.form_mut() else { return [None, None, None] };
+        [Some(sorted.entries_mut()), None, None]
+    }
+
+    fn free_later(self, queue: &mut Grave) {
+        if let Self::Boxed(boxed) = self
+            && let Boxed::Large(sorted) = *boxed
+        {
+            queue.bury(sorted.into_entries());
+        }
+    }
+
+    fn decode_bytes(tag: u8, bytes: &[u8]) -> Option<Self> {
+        if tag == tag::SET_INTS {
+            Ints::checked(bytes).map(Self::of_ints)
+        } else {
+            Packed::checked(bytes).map(|(packed, _)| Self::Small(packed))
+        }
+    }
+
+    fn begin_decoding(_: u8, _: i64) -> Self {
+        Self::of_sorted(Sorted::default())
+    }
+
+    fn decode_entry(&mut self, entry: &[u8], _: bool) -> bool {
+        let FormMut::Large(sorted) = self.form_mut() else { return false };
+        Sorted::is_entry(entry, false) && sorted.push(entry)
+    }
+
+    fn drop_written(&mut self, count: usize, queue: &mut Grave) {
+        if let FormMut::Large(sorted) = self.form_mut() {
+            sorted.forget_front(count, queue);
+        }
     }
 }
 

@@ -1,15 +1,17 @@
-//! What a key holds: its value and the facts beside it. Kept small, since there is one per key.
+//! Values, and the records that store them with their metadata. There is one record per key, so it is kept small.
+//!
+//! `value_types!` below is the one list of value types (CONTRIBUTING.md, "Adding a value type").
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::num::NonZeroU8;
 
+use super::collection::{Collection, Encoding, Layout};
 use super::{
-    BoxedSet, Grave, Hash, HashForm, HashRef, Ints, IntsRef, List, Packed, Set, SetRef, Stream,
+    Grave, Hash, HashForm, HashRef, Ints, IntsRef, List, Packed, Set, SetRef, Sorted, Stream,
     Timed, Tree, Zset, ZsetRef,
 };
 use crate::base::number::parse_int;
-use crate::state::eviction::TtlClass;
-use crate::txn::TypeName;
 
 /// Stands for "no deadline" in [`Record::expires_at`].
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -36,25 +38,226 @@ const INDEX_OVERHEAD_BYTES: usize = 80;
 /// Estimated bytes for a key's entry in the index of deadlines.
 const DEADLINE_OVERHEAD_BYTES: u64 = 32;
 
-/// A value. Which form a string has is not part of the state: only its bytes are.
-#[derive(Clone, Debug)]
-pub(crate) enum Value {
-    /// A string that fits in here; integers always do.
-    Short {
-        length: u8,
-        bytes: [u8; SHORT_BYTES_MAX],
-    },
-    /// A string that was set whole.
-    Exact(Box<[u8]>),
-    /// A string that was appended to or partly overwritten, with room to grow. The second box keeps every
-    /// other record small.
-    #[allow(clippy::box_collection)]
-    Growing(Box<Vec<u8>>),
-    List(List),
-    Hash(Hash),
-    Set(Set),
-    Zset(Zset),
-    Stream(Box<Stream>),
+/// Declares the value types besides strings. Each entry is `Type: how a value stores it, how commands read it`. Dispatch is by `match`.
+macro_rules! value_types {
+    ($($type:ident: $stored:ty, $view:ty;)*) => {
+        /// A value. Which variant holds a string is not part of the state: only the bytes are.
+        #[derive(Clone, Debug)]
+        pub(crate) enum Value {
+            /// A string that needs no allocation. Integers always fit.
+            Short { length: u8, bytes: [u8; SHORT_BYTES_MAX] },
+            /// A string that was set whole.
+            Exact(Box<[u8]>),
+            /// A string that was appended to or partly overwritten, with spare capacity. The second box keeps the enum small.
+            #[allow(clippy::box_collection)]
+            Growing(Box<Vec<u8>>),
+            $($type($stored),)*
+        }
+
+        /// The type of a value.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum TypeName {
+            /// A string, which may be used as a number, a bitmap or a HyperLogLog.
+            String,
+            $(#[doc = concat!("A `", stringify!($type), "`.")] $type,)*
+        }
+
+        /// A collection of any type, as commands read it.
+        #[derive(Clone, Copy, Debug)]
+        pub(crate) enum CollectionRef<'a> {
+            $($type($view),)*
+        }
+
+        $(
+            impl From<$type> for Value {
+                fn from(value: $type) -> Self {
+                    Self::$type(<$stored>::from(value))
+                }
+            }
+
+            impl Variant for $type {
+                const TYPE: TypeName = TypeName::$type;
+                type Ref<'a> = $view;
+
+                fn of(collection: CollectionRef<'_>) -> Option<Self::Ref<'_>> {
+                    if let CollectionRef::$type(own) = collection { Some(own) } else { None }
+                }
+
+                fn of_mut(value: &mut Value) -> Option<&mut Self> {
+                    if let Value::$type(own) = value { Some(own) } else { None }
+                }
+            }
+        )*
+
+        impl TypeName {
+            /// All types.
+            pub(crate) const ALL: &[Self] = &[Self::String, $(Self::$type),*];
+
+            /// The reply of TYPE.
+            pub const fn name(self) -> &'static str {
+                match self { Self::String => "string", $(Self::$type => $type::NAME,)* }
+            }
+
+            /// Whether clients can block on a key of this type.
+            pub(crate) const fn is_queue(self) -> bool {
+                match self { Self::String => false, $(Self::$type => $type::IS_QUEUE,)* }
+            }
+
+            const fn encodings(self) -> &'static [Encoding] {
+                match self { Self::String => &[STRING_ENCODING], $(Self::$type => $type::ENCODINGS,)* }
+            }
+
+            /// The number of trees that store each entry of the content's first tree, and of its second one.
+            const fn tree_copies(self) -> (usize, usize) {
+                match self { Self::String => (0, 0), $(Self::$type => ($type::TREES, $type::SECOND_TREES),)* }
+            }
+
+            /// Calls [`Collection::decode_bytes`].
+            pub(crate) fn decode_bytes(self, tag: u8, bytes: &[u8]) -> Option<Value> {
+                match self {
+                    Self::String => Some(Value::string(bytes)),
+                    $(Self::$type => $type::decode_bytes(tag, bytes).map(Value::from),)*
+                }
+            }
+
+            /// Calls [`Collection::begin_decoding`].
+            pub(crate) fn begin_decoding(self, tag: u8, first: i64) -> Value {
+                match self {
+                    Self::String => unreachable!("a string has no entries"),
+                    $(Self::$type => $type::begin_decoding(tag, first).into(),)*
+                }
+            }
+        }
+
+        /// Each method calls the method of [`Collection`] that has the same or a similar name.
+        impl Value {
+            pub(crate) const fn type_name(&self) -> TypeName {
+                match self { string!() => TypeName::String, $(Self::$type(_) => TypeName::$type,)* }
+            }
+
+            fn view(&self) -> Option<CollectionRef<'_>> {
+                match self { string!() => None, $(Self::$type(own) => Some(CollectionRef::$type($type::view(own))),)* }
+            }
+
+            /// The number of elements of a collection; 1 for a string.
+            pub(crate) fn entries(&self) -> usize {
+                match self { string!() => 1, $(Self::$type(own) => <$type as Collection>::count(own),)* }
+            }
+
+            #[inline]
+            pub(crate) fn tag(&self) -> u8 {
+                match self { string!() => tag::STRING, $(Self::$type(own) => <$type as Collection>::tag(own),)* }
+            }
+
+            #[inline(always)]
+            #[allow(clippy::inline_always)] // few callers need all of the result
+            pub(crate) fn content(&self) -> Content<'_> {
+                match self {
+                    Self::Short { length, bytes } => Content::Bytes(&bytes[..usize::from(*length)]),
+                    Self::Exact(bytes) => Content::Bytes(bytes),
+                    Self::Growing(bytes) => Content::Bytes(bytes),
+                    $(Self::$type(own) => <$type as Collection>::content(own),)*
+                }
+            }
+
+            #[inline]
+            pub(crate) fn trees(&self) -> [Option<&Tree>; 3] {
+                match self { string!() => [None; 3], $(Self::$type(own) => own.all_trees(),)* }
+            }
+
+            #[inline]
+            pub(crate) fn trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
+                match self { string!() => [None, None, None], $(Self::$type(own) => own.all_trees_mut(),)* }
+            }
+
+            /// Drops the value. Its trees go to `queue`, which frees them in steps.
+            #[inline]
+            pub(crate) fn bury(self, queue: &mut Grave) {
+                match self { string!() => {} $(Self::$type(own) => own.free_later(queue),)* }
+            }
+
+            pub(crate) fn decode_entry(&mut self, entry: &[u8], is_of_second_tree: bool) -> bool {
+                match self { string!() => false, $(Self::$type(own) => own.decode_entry(entry, is_of_second_tree),)* }
+            }
+
+            pub(crate) fn digest_term(&self, rank: usize, entry: &[u8]) -> u128 {
+                match self {
+                    string!() => unreachable!("a string has no entries"),
+                    $(Self::$type(own) => own.digest_term(rank, entry),)*
+                }
+            }
+
+            pub(crate) fn index_agrees(&self, entry: &[u8], is_of_second_tree: bool) -> Option<bool> {
+                match self { string!() => None, $(Self::$type(own) => own.index_agrees(entry, is_of_second_tree),)* }
+            }
+
+            pub(crate) fn drop_indexes(&mut self) {
+                match self { string!() => {} $(Self::$type(own) => own.drop_indexes(),)* }
+            }
+
+            pub(crate) fn drop_written(&mut self, count: usize, queue: &mut Grave) {
+                match self { string!() => {} $(Self::$type(own) => own.drop_written(count, queue),)* }
+            }
+        }
+    };
+}
+
+/// The pattern that matches a string in any of its variants.
+macro_rules! string {
+    () => {
+        Self::Short { .. } | Self::Exact(_) | Self::Growing(_)
+    };
+}
+
+value_types! {
+    List: List, &'a List;
+    Hash: Hash, HashRef<'a>;
+    Set: Set, SetRef<'a>;
+    Zset: Zset, ZsetRef<'a>;
+    Stream: Box<Stream>, &'a Stream;
+}
+
+/// The numbers of the encodings in digests and snapshots. A number never changes once it is released.
+pub(crate) mod tag {
+    pub(crate) const STRING: u8 = 1;
+    pub(crate) const LIST_SMALL: u8 = 2;
+    pub(crate) const LIST_LARGE: u8 = 3;
+    /// A large one that calls itself a quicklist.
+    pub(crate) const LIST_QUICK: u8 = 4;
+    pub(crate) const HASH_SMALL: u8 = 5;
+    pub(crate) const HASH_LARGE: u8 = 6;
+    pub(crate) const SET_INTS: u8 = 7;
+    pub(crate) const SET_SMALL: u8 = 8;
+    pub(crate) const SET_LARGE: u8 = 9;
+    pub(crate) const ZSET_SMALL: u8 = 10;
+    pub(crate) const ZSET_LARGE: u8 = 11;
+    pub(crate) const HASH_TIMED_SMALL: u8 = 12;
+    pub(crate) const HASH_TIMED_LARGE: u8 = 13;
+    pub(crate) const STREAM: u8 = 14;
+    /// Added to any tag if the key is lock-like.
+    pub(crate) const LOCK: u8 = 0x80;
+}
+
+/// The name in OBJECT ENCODING depends on the bytes of the string: see [`ValueRef::encoding`].
+const STRING_ENCODING: Encoding = Encoding::new(tag::STRING, "raw", Layout::Bytes);
+
+/// Connects a collection type to its variants of [`Value`], [`TypeName`] and [`CollectionRef`]. `value_types!` implements it.
+pub(crate) trait Variant: Into<Value> {
+    const TYPE: TypeName;
+    /// The type as commands read it.
+    type Ref<'a>: Copy;
+    /// The collection as this type, if it has this type.
+    fn of(collection: CollectionRef<'_>) -> Option<Self::Ref<'_>>;
+    /// The value as this type, if it has this type.
+    fn of_mut(value: &mut Value) -> Option<&mut Self>;
+}
+
+impl TypeName {
+    /// The type and the encoding that a tag identifies.
+    pub(crate) fn of_tag(tag: u8) -> Option<(Self, Encoding)> {
+        let encoding = |name: Self| name.encodings().iter().find(|encoding| encoding.tag == tag);
+        Self::ALL.iter().find_map(|name| Some((*name, *encoding(*name)?)))
+    }
 }
 
 /// What there is to write down of a value, whatever its type.
@@ -74,7 +277,17 @@ pub(crate) enum Content<'a> {
     },
 }
 
-impl Content<'_> {
+impl<'a> Content<'a> {
+    /// The content of an encoding with [`Layout::Tree`].
+    pub(super) const fn of_sorted(sorted: &'a Sorted) -> Self {
+        Self::Entries { tree: sorted.entries(), first: None, sum: sorted.sum(), ends: None }
+    }
+
+    /// The content of an encoding with [`Layout::TwoTrees`].
+    pub(super) fn of_two_trees(tree: &'a Tree, second: &'a Tree, sum: u128) -> Self {
+        Self::Entries { tree, first: Some(second.len() as i64), sum, ends: Some(second) }
+    }
+
     /// Its entries, and their bytes, if they stand in a tree: what it takes to make that, and to free it.
     pub(crate) fn tree_size(&self) -> (usize, usize) {
         match self {
@@ -85,30 +298,6 @@ impl Content<'_> {
             Content::Bytes(_) => (0, 0),
         }
     }
-}
-
-/// Types and forms of values, as digest and snapshots number them (frozen once shipped).
-pub(crate) mod tag {
-    pub(crate) const STRING: u8 = 1;
-    pub(crate) const LIST_SMALL: u8 = 2;
-    pub(crate) const LIST_LARGE: u8 = 3;
-    /// A large one that calls itself a quicklist.
-    pub(crate) const LIST_QUICK: u8 = 4;
-    pub(crate) const HASH_SMALL: u8 = 5;
-    pub(crate) const HASH_LARGE: u8 = 6;
-    pub(crate) const SET_INTS: u8 = 7;
-    pub(crate) const SET_SMALL: u8 = 8;
-    pub(crate) const SET_LARGE: u8 = 9;
-    pub(crate) const ZSET_SMALL: u8 = 10;
-    pub(crate) const ZSET_LARGE: u8 = 11;
-    pub(crate) const HASH_TIMED_SMALL: u8 = 12;
-    pub(crate) const HASH_TIMED_LARGE: u8 = 13;
-    pub(crate) const STREAM: u8 = 14;
-    /// Of these a snapshot has one number more.
-    pub(crate) const NUMBERED: [u8; 5] =
-        [LIST_LARGE, LIST_QUICK, HASH_TIMED_SMALL, HASH_TIMED_LARGE, STREAM];
-    /// Above any of them: the key is a lock.
-    pub(crate) const LOCK: u8 = 0x80;
 }
 
 impl Default for Value {
@@ -134,145 +323,7 @@ impl Value {
             Self::Short { length, bytes } => Some(&bytes[..usize::from(*length)]),
             Self::Exact(bytes) => Some(bytes),
             Self::Growing(bytes) => Some(bytes),
-            Self::List(_) | Self::Hash(_) | Self::Set(_) | Self::Zset(_) | Self::Stream(_) => None,
-        }
-    }
-
-    #[inline]
-    pub(crate) fn tag(&self) -> u8 {
-        match self {
-            Self::Short { .. } | Self::Exact(_) | Self::Growing(_) => tag::STRING,
-            Self::List(List::Small(_)) => tag::LIST_SMALL,
-            Self::List(List::Large(large)) if large.is_quick() => tag::LIST_QUICK,
-            Self::List(List::Large(_)) => tag::LIST_LARGE,
-            Self::Hash(hash) => match hash.form() {
-                HashForm::Small(_) => tag::HASH_SMALL,
-                HashForm::Large(_) => tag::HASH_LARGE,
-                HashForm::Timed(timed) if timed.is_small() => tag::HASH_TIMED_SMALL,
-                HashForm::Timed(_) => tag::HASH_TIMED_LARGE,
-            },
-            Self::Set(set) => match set.as_ref() {
-                SetRef::Ints(_) => tag::SET_INTS,
-                SetRef::Small(_) => tag::SET_SMALL,
-                SetRef::Large(_) => tag::SET_LARGE,
-            },
-            Self::Zset(Zset::Small(_)) => tag::ZSET_SMALL,
-            Self::Zset(Zset::Large(_)) => tag::ZSET_LARGE,
-            Self::Stream(_) => tag::STREAM,
-        }
-    }
-
-    #[inline(always)]
-    #[allow(clippy::inline_always)] // few callers need all of it
-    pub(crate) fn content(&self) -> Content<'_> {
-        let entries = |tree, first, sum| Content::Entries { tree, first, sum, ends: None };
-        match self {
-            Self::Short { .. } | Self::Exact(_) | Self::Growing(_) => {
-                Content::Bytes(self.as_string().unwrap_or_default())
-            }
-            Self::List(List::Small(packed)) | Self::Zset(Zset::Small(packed)) => {
-                Content::Bytes(packed.bytes())
-            }
-            Self::List(List::Large(list)) => {
-                entries(list.elements(), Some(list.first()), list.sum())
-            }
-            Self::Hash(hash) => match hash.form() {
-                HashForm::Small(packed) => Content::Bytes(packed.bytes()),
-                HashForm::Large(sorted) => entries(sorted.entries(), None, sorted.sum()),
-                HashForm::Timed(timed) => {
-                    let (fields, ends) = (timed.fields(), timed.ends());
-                    let sum = fields.sum().wrapping_add(ends.sum());
-                    let (first, ends) = (Some(ends.entries().len() as i64), ends.entries());
-                    Content::Entries { tree: fields.entries(), first, sum, ends: Some(ends) }
-                }
-            },
-            Self::Set(set) => match set.as_ref() {
-                SetRef::Ints(ints) => Content::Bytes(ints.bytes()),
-                SetRef::Small(bytes) => Content::Bytes(bytes),
-                SetRef::Large(sorted) => entries(sorted.entries(), None, sorted.sum()),
-            },
-            Self::Zset(Zset::Large(zset)) => {
-                entries(zset.order().entries(), None, zset.order().sum())
-            }
-            Self::Stream(stream) => {
-                let records = stream.ledger.records();
-                let (first, ends) = (Some(records.len() as i64), Some(records));
-                Content::Entries { tree: stream.entries(), first, sum: stream.sum(), ends }
-            }
-        }
-    }
-
-    /// Entries of a collection; 1 for a string.
-    pub(crate) fn entries(&self) -> usize {
-        match self {
-            Self::List(list) => list.len(),
-            Self::Hash(hash) => hash.len(),
-            Self::Zset(zset) => zset.len(),
-            Self::Set(set) => set.len(),
-            Self::Stream(stream) => stream.len(),
-            _ => 1,
-        }
-    }
-
-    /// The trees that it is made of.
-    #[inline]
-    pub(crate) fn trees(&self) -> [Option<&Tree>; 3] {
-        match self {
-            Self::List(List::Large(list)) => [Some(list.elements()), None, None],
-            Self::Hash(hash) => hash.trees(),
-            Self::Set(set) => match set.as_ref() {
-                SetRef::Large(sorted) => [Some(sorted.entries()), None, None],
-                _ => [None; 3],
-            },
-            Self::Zset(Zset::Large(zset)) => {
-                let [order, scores] = zset.trees();
-                [Some(order), Some(scores), None]
-            }
-            Self::Stream(stream) => [Some(stream.entries()), Some(stream.ledger.records()), None],
-            _ => [None; 3],
-        }
-    }
-
-    /// The same, to be lent and restored.
-    #[inline]
-    pub(crate) fn trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
-        let one = |tree| [Some(tree), None, None];
-        let two = |[one, other]: [_; 2]| [Some(one), Some(other), None];
-        match self {
-            Self::List(List::Large(list)) => one(list.elements_mut()),
-            Self::Hash(hash) => match hash.form_mut() {
-                HashForm::Small(_) => Default::default(),
-                HashForm::Large(sorted) => one(sorted.entries_mut()),
-                HashForm::Timed(timed) => timed.trees_mut().map(Some),
-            },
-            Self::Set(Set::Boxed(boxed)) => match &mut **boxed {
-                BoxedSet::Ints(_) => Default::default(),
-                BoxedSet::Large(sorted) => one(sorted.entries_mut()),
-            },
-            Self::Zset(Zset::Large(zset)) => two(zset.trees_mut()),
-            Self::Stream(stream) => two(stream.trees_mut()),
-            _ => Default::default(),
-        }
-    }
-
-    /// Nobody needs it any more: what takes long to free is freed later.
-    #[inline]
-    pub(crate) fn bury(self, grave: &mut Grave) {
-        match self {
-            Self::List(List::Large(list)) => grave.bury(list.into_elements()),
-            Self::Hash(hash) => hash.into_trees().for_each(|tree| grave.bury(tree)),
-            Self::Set(Set::Boxed(boxed)) => {
-                if let BoxedSet::Large(sorted) = *boxed {
-                    grave.bury(sorted.into_entries());
-                }
-            }
-            Self::Zset(Zset::Large(zset)) => {
-                zset.into_trees().into_iter().for_each(|tree| grave.bury(tree));
-            }
-            Self::Stream(stream) => {
-                stream.into_trees().into_iter().for_each(|tree| grave.bury(tree));
-            }
-            _ => {}
+            _ => None,
         }
     }
 
@@ -281,7 +332,7 @@ impl Value {
         let bytes = match self {
             Self::Growing(_) => None,
             Self::Exact(bytes) => Some(core::mem::take(bytes).into_vec()),
-            _ => Some(self.as_string().unwrap_or_default().to_vec()),
+            _ => Some(self.as_string().expect("only a string can grow").to_vec()),
         };
         if let Some(bytes) = bytes {
             *self = Self::Growing(Box::new(bytes));
@@ -289,17 +340,6 @@ impl Value {
         match self {
             Self::Growing(bytes) => bytes,
             _ => unreachable!("it was made growing above"),
-        }
-    }
-
-    pub(crate) const fn type_name(&self) -> TypeName {
-        match self {
-            Self::Short { .. } | Self::Exact(_) | Self::Growing(_) => TypeName::String,
-            Self::List(_) => TypeName::List,
-            Self::Hash(_) => TypeName::Hash,
-            Self::Set(_) => TypeName::Set,
-            Self::Zset(_) => TypeName::Zset,
-            Self::Stream(_) => TypeName::Stream,
         }
     }
 
@@ -318,8 +358,7 @@ impl Value {
             Content::Bytes(bytes) => HELD_OVERHEAD_BYTES + bytes.len(),
             Content::Entries { tree, ends, .. } => {
                 let size = |tree: &Tree| tree.bytes() + ENTRY_OVERHEAD_BYTES * tree.len();
-                let indexed = if matches!(self, Self::Zset(_)) { 2 } else { 1 };
-                let beside = if matches!(self, Self::Hash(_)) { 2 } else { 1 }; // deadlines stand in order of time as well
+                let (indexed, beside) = self.type_name().tree_copies();
                 TREES_OVERHEAD_BYTES
                     + indexed * size(tree)
                     + ends.map_or(0, |ends| beside * (INDEX_OVERHEAD_BYTES + size(ends)))
@@ -344,16 +383,6 @@ pub(crate) enum Inline<'a> {
     Set(&'a [u8]),
     /// A set of integers.
     Ints(&'a [u8]),
-}
-
-/// A collection to be read.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum CollectionRef<'a> {
-    List(&'a List),
-    Hash(HashRef<'a>),
-    Set(SetRef<'a>),
-    Zset(ZsetRef<'a>),
-    Stream(&'a Stream),
 }
 
 impl CollectionRef<'_> {
@@ -423,12 +452,8 @@ impl<'a> ValueRef<'a> {
             Self::Inline(Inline::Ints(bytes)) => {
                 CollectionRef::Set(SetRef::Ints(IntsRef::of_bytes(bytes)))
             }
-            Self::Held(Value::List(list)) => CollectionRef::List(list),
-            Self::Held(Value::Hash(hash)) => CollectionRef::Hash(hash.as_ref()),
-            Self::Held(Value::Set(set)) => CollectionRef::Set(set.as_ref()),
-            Self::Held(Value::Zset(zset)) => CollectionRef::Zset(zset.as_ref()),
-            Self::Held(Value::Stream(stream)) => CollectionRef::Stream(stream),
-            Self::Inline(Inline::String(_)) | Self::Held(_) => return None,
+            Self::Inline(Inline::String(_)) => return None,
+            Self::Held(value) => value.view()?,
         })
     }
 
@@ -456,23 +481,10 @@ impl<'a> ValueRef<'a> {
 
     /// The form, as Redis calls it. Of a string this says no more than its bytes do.
     pub(crate) fn encoding(self) -> &'static str {
-        match self.tag() {
-            tag::LIST_SMALL
-            | tag::LIST_LARGE
-            | tag::HASH_SMALL
-            | tag::SET_SMALL
-            | tag::ZSET_SMALL => "listpack",
-            tag::LIST_QUICK => "quicklist",
-            tag::HASH_TIMED_SMALL => "listpackex",
-            tag::HASH_LARGE | tag::HASH_TIMED_LARGE | tag::SET_LARGE => "hashtable",
-            tag::SET_INTS => "intset",
-            tag::ZSET_LARGE => "skiplist",
-            tag::STREAM => "stream",
-            _ => match self.as_string().unwrap_or_default() {
-                bytes if parse_int(bytes).is_some() => "int",
-                bytes if bytes.len() <= EMBEDDED_BYTES_MAX => "embstr",
-                _ => "raw",
-            },
+        match self.as_string() {
+            Some(bytes) if parse_int(bytes).is_some() => "int",
+            Some(bytes) if bytes.len() <= EMBEDDED_BYTES_MAX => "embstr",
+            _ => TypeName::of_tag(self.tag()).expect("a type lists all of its encodings").1.name,
         }
     }
 
@@ -530,7 +542,38 @@ impl<'a> ValueRef<'a> {
     }
 }
 
-/// A key's value and facts.
+/// A logarithmic scale. The numbers of one class differ by less than a quarter.
+pub(crate) const fn class_of(number: u64) -> u8 {
+    if number < 4 {
+        return number as u8;
+    }
+    let power = number.ilog2();
+    (4 * (power - 1)) as u8 + ((number >> (power - 2)) & 3) as u8
+}
+
+/// The class of the TTL that a lock-like key was created with. The remaining time would not do: every cache entry ends up short-lived.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct TtlClass(NonZeroU8);
+
+impl TtlClass {
+    /// The class of a TTL in milliseconds; `None` for 0.
+    pub(crate) fn of(ttl_ms: u64) -> Option<Self> {
+        Self::from_byte(class_of(ttl_ms))
+    }
+
+    /// The inverse of [`Self::byte`]; `None` for 0, which is no class.
+    #[inline]
+    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
+        NonZeroU8::new(byte).map(Self)
+    }
+
+    /// The class as the heap, snapshots and the digest store it.
+    pub(crate) const fn byte(self) -> u8 {
+        self.0.get()
+    }
+}
+
+/// A key's value and metadata.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
     pub(crate) value: Value,
@@ -614,6 +657,21 @@ impl ItemRef<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A snapshot finds a value's type by its tag alone.
+    #[test]
+    fn every_encoding_has_its_own_tag() {
+        for name in TypeName::ALL {
+            for encoding in name.encodings() {
+                let (found, own) = TypeName::of_tag(encoding.tag).expect("it is listed");
+                assert_eq!((found, own.name, own.layout), (*name, encoding.name, encoding.layout));
+                assert_eq!(encoding.tag & tag::LOCK, 0);
+                if encoding.layout != Layout::Bytes {
+                    assert_eq!(name.begin_decoding(encoding.tag, 0).tag(), encoding.tag);
+                }
+            }
+        }
+    }
 
     #[test]
     fn values_stay_small() {

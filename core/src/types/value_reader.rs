@@ -8,8 +8,7 @@ use alloc::vec::Vec;
 
 use super::digest::{chunk_terms_begun, facts_term};
 use super::value::{Content, ItemRef, Value, ValueRef};
-use super::{Tree, Zset, element_term, entry_term, put_length};
-use crate::txn::TypeName;
+use super::{Tree, put_length};
 
 /// Bytes that looking a member up counts for, where that is done.
 const LOOKUP_BYTES: usize = 256;
@@ -62,8 +61,11 @@ pub(crate) fn read_piece(
                 next: (to < bytes.len()).then_some(next),
             }
         }
-        Content::Entries { tree, first, sum, ends } => {
-            let mut piece = read_entries(item, (tree, ends), first, from, room.max(1), out);
+        Content::Entries { tree, sum, ends, .. } => {
+            let ValueRef::Held(value) = item.record.value else {
+                unreachable!("an inline value has no entries")
+            };
+            let mut piece = read_entries(value, (tree, ends), from, room.max(1), out);
             if piece.next.is_none() {
                 piece.terms = piece.terms.wrapping_sub(sum);
             }
@@ -75,9 +77,8 @@ pub(crate) fn read_piece(
 }
 
 fn read_entries(
-    item: ItemRef<'_>,
+    value: &Value,
     (tree, ends): (&Tree, Option<&Tree>),
-    first: Option<i64>,
     from: Reached,
     room: usize,
     mut out: Option<&mut Vec<u8>>,
@@ -95,30 +96,18 @@ fn read_entries(
         let end = whole.min(start + room - bytes);
         if let Some(out) = &mut out {
             let split = prefix.len();
-            out.extend_from_slice(prefix.get(start..end.min(split)).unwrap_or_default());
-            out.extend_from_slice(
-                entry.get(start.max(split) - split..end.max(split) - split).unwrap_or_default(),
-            );
-        } else if let ValueRef::Held(Value::Zset(Zset::Large(zset))) = item.record.value {
+            out.extend_from_slice(&prefix[start.min(split)..end.min(split)]);
+            out.extend_from_slice(&entry[start.max(split) - split..end.max(split) - split]);
+        } else if let Some(agrees) = value.index_agrees(entry, reached.entries >= tree.len()) {
             bytes += LOOKUP_BYTES;
-            terms = terms.wrapping_add(u128::from(!zset.agrees(entry)));
-        } else if let Some(timed) = item.record.value.as_timed()
-            && reached.entries >= tree.len()
-        {
-            bytes += LOOKUP_BYTES;
-            terms = terms.wrapping_add(u128::from(!timed.agrees(entry)));
+            terms = terms.wrapping_add(u128::from(!agrees));
         }
         bytes += end - start;
         if end < whole {
             reached.offset = end;
             return Piece { terms, bytes, next: Some(reached) };
         }
-        terms = terms.wrapping_add(match first {
-            Some(first) if item.record.value.type_name() == TypeName::List => {
-                element_term(first.wrapping_add(reached.entries as i64), entry)
-            }
-            _ => entry_term(entry),
-        });
+        terms = terms.wrapping_add(value.digest_term(reached.entries, entry));
         reached = Reached { entries: reached.entries + 1, offset: 0 };
     }
     // A tree that holds fewer than it says is found out by its sum.
@@ -135,7 +124,7 @@ mod tests {
     use crate::machine::StateMachine;
     use crate::state::{Keyspace, Place};
     use crate::types::value::NEVER;
-    use crate::types::{End, Hash, HashForm, Id, List, Set, Stream};
+    use crate::types::{End, Hash, HashForm, Id, List, Set, Stream, Zset};
 
     const KEYS: u64 = 12;
 
@@ -449,8 +438,8 @@ mod tests {
                     HashForm::Small(_) => panic!("it is large"),
                 },
                 Value::Set(Set::Boxed(set)) => match &mut **set {
-                    crate::types::BoxedSet::Large(sorted) => sorted.damage(),
-                    crate::types::BoxedSet::Ints(_) => panic!("it is large"),
+                    crate::types::set::Boxed::Large(sorted) => sorted.damage(),
+                    crate::types::set::Boxed::Ints(_) => panic!("it is large"),
                 },
                 Value::Zset(Zset::Large(zset)) => zset.damage(),
                 Value::Stream(stream) => stream.damage(),

@@ -15,8 +15,10 @@ use alloc::vec::Vec;
 
 use super::btree::free_queue::Grave;
 use super::btree::{Iter, IterBack, Tree, head_of};
+use super::collection::{Collection, Encoding, Layout};
 use super::packed::{Entries, Packed};
 use super::sorted::{Sorted, beginning_of, beginning_with_room};
+use super::value::{Content, tag};
 use super::{SMALL_ENTRIES_MAX, is_small_word};
 
 /// Bytes of a score that have 7 bits of it.
@@ -453,6 +455,91 @@ impl Zset {
             packed.iter().for_each(|entry| large.insert(entry));
         }
         *self = Self::Large(Box::new(large));
+    }
+}
+
+impl Collection for Zset {
+    const NAME: &'static str = "zset";
+    const ENCODINGS: &'static [Encoding] = &[
+        Encoding::new(tag::ZSET_SMALL, "listpack", Layout::Bytes),
+        Encoding::new(tag::ZSET_LARGE, "skiplist", Layout::Tree),
+    ];
+    const IS_QUEUE: bool = true;
+    const TREES: usize = 2;
+    const EDITS: usize = 2;
+
+    fn view(&self) -> ZsetRef<'_> {
+        self.as_ref()
+    }
+
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    #[inline]
+    fn tag(&self) -> u8 {
+        match self {
+            Self::Small(_) => tag::ZSET_SMALL,
+            Self::Large(_) => tag::ZSET_LARGE,
+        }
+    }
+
+    #[inline]
+    fn content(&self) -> Content<'_> {
+        match self {
+            Self::Small(packed) => Content::Bytes(packed.bytes()),
+            Self::Large(zset) => Content::of_sorted(zset.order()),
+        }
+    }
+
+    #[inline]
+    fn all_trees(&self) -> [Option<&Tree>; 3] {
+        let Self::Large(zset) = self else { return [None; 3] };
+        let [order, scores] = zset.trees();
+        [Some(order), Some(scores), None]
+    }
+
+    #[inline]
+    fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
+        let Self::Large(zset) = self else { return [None, None, None] };
+        let [order, scores] = zset.trees_mut();
+        [Some(order), Some(scores), None]
+    }
+
+    fn free_later(self, queue: &mut Grave) {
+        if let Self::Large(zset) = self {
+            zset.into_trees().into_iter().for_each(|tree| queue.bury(tree));
+        }
+    }
+
+    fn decode_bytes(_: u8, bytes: &[u8]) -> Option<Self> {
+        Self::checked(bytes)
+    }
+
+    fn begin_decoding(_: u8, _: i64) -> Self {
+        Self::Large(Box::default())
+    }
+
+    fn decode_entry(&mut self, entry: &[u8], _: bool) -> bool {
+        let Self::Large(zset) = self else { return false };
+        zset.push(entry)
+    }
+
+    fn index_agrees(&self, entry: &[u8], _: bool) -> Option<bool> {
+        let Self::Large(zset) = self else { return None };
+        Some(zset.agrees(entry))
+    }
+
+    fn drop_indexes(&mut self) {
+        if let Self::Large(zset) = self {
+            zset.forget_scores();
+        }
+    }
+
+    fn drop_written(&mut self, count: usize, queue: &mut Grave) {
+        if let Self::Large(zset) = self {
+            zset.forget_front(count, queue);
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::base::reply::Reply;
 use crate::spec::args::{Args, keyword};
 use crate::spec::key_flags::KeyFlags;
 use crate::state::settings::Settings;
-use crate::txn::{KeyFacts, Txn, TypeName, View};
+use crate::txn::{KeyFacts, Txn, View};
 
 pub(super) const FAMILY: Family = Family {
     group: Group::Generic,
@@ -449,7 +449,7 @@ fn scan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let options = ScanOptions::parse(&mut args, Scanned::Keys)?;
     let mut found = Vec::new();
     let next = view.scan(cursor, options.count, &mut |key, kind| {
-        let is_wanted = |wanted: &[u8]| name_of(kind).as_bytes().eq_ignore_ascii_case(wanted);
+        let is_wanted = |wanted: &[u8]| kind.name().as_bytes().eq_ignore_ascii_case(wanted);
         if options.fits(view, key) && options.wanted.is_none_or(is_wanted) {
             found.push(Reply::bulk(key));
         }
@@ -468,18 +468,7 @@ fn ttl<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn type_of<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::status(view.facts(args.bytes()?).map_or("none", |facts| name_of(facts.type_name))))
-}
-
-const fn name_of(kind: TypeName) -> &'static str {
-    match kind {
-        TypeName::String => "string",
-        TypeName::List => "list",
-        TypeName::Hash => "hash",
-        TypeName::Set => "set",
-        TypeName::Zset => "zset",
-        TypeName::Stream => "stream",
-    }
+    Ok(Reply::status(view.facts(args.bytes()?).map_or("none", |facts| facts.type_name.name())))
 }
 
 fn give_name(tx: &mut Txn<'_>, from: &[u8], to: &[u8]) {

@@ -12,8 +12,9 @@ use crate::commands::{
 use crate::machine::blocking::{Awaits, Blocking, NothingCame};
 use crate::spec::args::Args;
 use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Txn, TypeName};
+use crate::txn::Txn;
 use crate::types::End;
+use crate::types::value::TypeName;
 
 /// Pops what it finds in any of its keys.
 const fn pops(run: BlockHandler) -> Handler {

@@ -13,7 +13,8 @@ use crate::machine::blocking::{Awaits, Blocking, NothingCame};
 use crate::spec::args::Args;
 use crate::spec::key_flags::KeyFlags;
 use crate::state::notify::Class;
-use crate::txn::{Txn, TypeName};
+use crate::txn::Txn;
+use crate::types::value::TypeName;
 use crate::types::{End, List};
 
 pub(in crate::commands) const FAMILY: Family = Family {

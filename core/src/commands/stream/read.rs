@@ -16,7 +16,8 @@ use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families
 use crate::machine::blocking::{Awaits, Blocking, NothingCame, Wait};
 use crate::spec::args::Args;
 use crate::state::notify::Class;
-use crate::txn::{Txn, TypeName, View};
+use crate::txn::{Txn, View};
+use crate::types::value::TypeName;
 use crate::types::{Consumer, Group, Id, Stream};
 
 pub(in crate::commands) const FAMILY: Family = Family {

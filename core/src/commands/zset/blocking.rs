@@ -10,7 +10,8 @@ use crate::commands::{
 use crate::machine::blocking::{Awaits, Blocking, NothingCame};
 use crate::spec::args::Args;
 use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Txn, TypeName};
+use crate::txn::Txn;
+use crate::types::value::TypeName;
 
 const fn block(run: BlockHandler) -> Handler {
     let (awaits, nothing) = (Awaits::All, NothingCame::NilArray);

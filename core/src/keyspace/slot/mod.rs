@@ -557,8 +557,8 @@ mod tests {
 
     use super::*;
     use crate::base::rng::Rng;
-    use crate::state::eviction::TtlClass;
-    use crate::types::value::{NEVER, tag};
+
+    use crate::types::value::{NEVER, TtlClass, tag};
     use crate::types::{Hash, List, Zset};
 
     const HASH_KEY: [u64; 2] = [3, 4];

@@ -11,8 +11,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::Held;
-use crate::state::eviction::TtlClass;
-use crate::types::value::{Inline, NEVER, Record};
+
+use crate::types::value::{Inline, NEVER, Record, TtlClass};
 use crate::types::{length_and_rest, put_length};
 
 /// Bytes of an item's flags and numbers.

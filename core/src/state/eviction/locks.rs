@@ -6,9 +6,8 @@
 //! nor the digest need them.
 
 use alloc::vec::Vec;
-use core::num::NonZeroU8;
 
-use crate::types::value::ItemRef;
+use crate::types::value::{ItemRef, TtlClass, class_of};
 
 /// Each group of protected lock-like keys may take the memory limit divided by this.
 const SHARE_DIVISOR: u64 = 20;
@@ -17,40 +16,9 @@ const TOKEN_BYTES_MAX: usize = 512;
 /// Classes between a number and its double.
 const CLASSES_PER_DOUBLING: usize = 4;
 
-/// A logarithmic scale. The numbers of one class differ by less than a quarter.
-const fn class_of(number: u64) -> u8 {
-    if number < 4 {
-        return number as u8;
-    }
-    let power = number.ilog2();
-    (4 * (power - 1)) as u8 + ((number >> (power - 2)) & 3) as u8
-}
-
 /// The bytes that each group of protected lock-like keys may take under the memory limit `limit`.
 pub(crate) const fn share_of(limit: u64) -> u64 {
     limit / SHARE_DIVISOR
-}
-
-/// The class of the TTL that a lock-like key was created with. The remaining time would not do: every cache entry ends up short-lived.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct TtlClass(NonZeroU8);
-
-impl TtlClass {
-    /// The class of a TTL in milliseconds; `None` for 0.
-    pub(crate) fn of(ttl_ms: u64) -> Option<Self> {
-        Self::from_byte(class_of(ttl_ms))
-    }
-
-    /// The inverse of [`Self::byte`]; `None` for 0, which is no class.
-    #[inline]
-    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
-        NonZeroU8::new(byte).map(Self)
-    }
-
-    /// The class as the heap, snapshots and the digest store it.
-    pub(crate) const fn byte(self) -> u8 {
-        self.0.get()
-    }
 }
 
 /// The properties of a lock-like key that decide its protection.

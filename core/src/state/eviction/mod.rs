@@ -12,7 +12,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-pub(crate) use locks::{LockLike, LockUsage, TtlClass};
+pub(crate) use locks::{LockLike, LockUsage};
 pub(crate) use patterns::KeyPatterns;
 
 use victims::Search;
@@ -29,7 +29,7 @@ use crate::base::stamp::UnixMillis;
 use crate::commands::{Flags, resolve};
 use crate::entry::{Body, Call};
 use crate::machine::{Sink, StateMachine};
-use crate::txn::TypeName;
+
 use crate::types::value::{KEY_OVERHEAD_BYTES, NEVER};
 
 /// Under a policy that evicts, commands are let in while it makes room: so much above the limit, as a part of it, and within these bytes.
@@ -270,8 +270,7 @@ impl Keyspace {
         {
             return if lock.is_token() { Protection::Protected } else { Protection::LastResort };
         }
-        let kind = item.record.value.type_name();
-        let may_be_queue = matches!(kind, TypeName::List | TypeName::Zset | TypeName::Stream);
+        let may_be_queue = item.record.value.type_name().is_queue();
         if may_be_queue && (!has_ttl || is_planted(Canary::ExpiringListsKept)) {
             Protection::Protected
         } else if may_be_queue && self.waiters.await_key(place.db, item.key) {

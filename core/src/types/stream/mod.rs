@@ -19,8 +19,11 @@ pub(crate) use nodes::NodeLimits;
 use entry::{entry_bytes, is_entry};
 
 use super::btree::Tree;
+use super::btree::free_queue::Grave;
+use super::collection::{Collection, Encoding, Layout};
 use super::packed::Packed;
 use super::sorted::Sorted;
+use super::value::{Content, tag};
 use crate::base::xxh3::xxh3_64;
 
 /// See the file's head.
@@ -173,6 +176,63 @@ impl Stream {
     #[cfg(test)]
     pub(crate) fn damage(&mut self) {
         self.entries.damage();
+    }
+}
+
+impl Collection for Stream {
+    const NAME: &'static str = "stream";
+    const ENCODINGS: &'static [Encoding] =
+        &[Encoding::new(tag::STREAM, "stream", Layout::TwoTrees)];
+    const IS_QUEUE: bool = true;
+    const EDITS: usize = 0;
+
+    fn view(&self) -> &Self {
+        self
+    }
+
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    /// A stream without entries keeps its last id and its groups.
+    fn is_empty(&self) -> bool {
+        false
+    }
+
+    fn tag(&self) -> u8 {
+        tag::STREAM
+    }
+
+    #[inline]
+    fn content(&self) -> Content<'_> {
+        Content::of_two_trees(self.entries(), self.ledger.records(), self.sum())
+    }
+
+    #[inline]
+    fn all_trees(&self) -> [Option<&Tree>; 3] {
+        [Some(self.entries()), Some(self.ledger.records()), None]
+    }
+
+    #[inline]
+    fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
+        let [entries, records] = self.trees_mut();
+        [Some(entries), Some(records), None]
+    }
+
+    fn free_later(self, queue: &mut Grave) {
+        self.into_trees().into_iter().for_each(|tree| queue.bury(tree));
+    }
+
+    fn decode_bytes(_: u8, _: &[u8]) -> Option<Self> {
+        None
+    }
+
+    fn begin_decoding(_: u8, _: i64) -> Self {
+        Self::default()
+    }
+
+    fn decode_entry(&mut self, entry: &[u8], is_record: bool) -> bool {
+        self.push(entry, is_record)
     }
 }
 
