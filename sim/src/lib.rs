@@ -4,6 +4,7 @@ pub mod base;
 pub mod canary;
 pub mod check;
 pub mod client;
+pub mod history;
 pub mod model;
 pub mod plan;
 pub mod ports;

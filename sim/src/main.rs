@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use steadfast_sim::base::heap::Tagged;
 use steadfast_sim::plan::Plan;
-use steadfast_sim::ports::heap::Tagged;
 use steadfast_sim::tool::marks::{self, Source};
 use steadfast_sim::tool::minimize::Limit;
 use steadfast_sim::tool::replay::{self, Show};

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::panic;
 use std::sync::Once;
 
-use crate::ports::heap;
+use crate::base::heap;
 
 thread_local! {
     static SEEN: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };

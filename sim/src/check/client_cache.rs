@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::Violation;
-use crate::client::value::Value;
+use crate::base::Violation;
+use crate::history::value::Value;
 
 /// What one client has read on one connection, and was not told to be old.
 #[derive(Debug, Default)]

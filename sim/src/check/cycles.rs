@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::check::Violation;
-use crate::client::history::{ConnectionId, Operation, Outcome, Request};
-use crate::client::value::{Argv, Value};
+use crate::base::Violation;
+use crate::history::value::{Argv, Value};
+use crate::history::{ConnectionId, Operation, Outcome, Request};
 
 /// Keys that are judged here.
 pub const PREFIX: &[u8] = b"list:";

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use crate::check::Violation;
+use crate::base::Violation;
 use crate::check::log_time::real_ms;
 use crate::check::silence::{Absence, absences};
-use crate::client::history::{Direction, Outcome};
-use crate::client::value::Value;
+use crate::history::value::Value;
+use crate::history::{Direction, Outcome};
 use crate::trace::Event;
 
 /// A node that is gone without a word may still be named for so long: until its stream is found silent, and its time as the leader is over.
@@ -63,7 +63,7 @@ fn named(direction: &Direction) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::value::argv;
+    use crate::history::value::argv;
     use crate::trace::{What, Who};
 
     fn bulk(text: &str) -> Value {

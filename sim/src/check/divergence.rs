@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::corruption::Corruption;
 use super::observer::Evidence;
-use crate::check::Violation;
-use crate::client::history::{Operation, Outcome};
+use crate::base::Violation;
+use crate::history::{Operation, Outcome};
 
 /// Part of the errors that a diverged node answers.
 const DIVERGED: &str = "data has diverged";

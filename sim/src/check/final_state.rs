@@ -7,7 +7,7 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 
 use super::observer::LogRecord;
-use crate::check::Violation;
+use crate::base::Violation;
 use crate::model::lists::joined;
 use crate::model::{Item, Model, fields, scripts};
 use crate::trace::readable;

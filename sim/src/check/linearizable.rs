@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use fixedbitset::FixedBitSet;
 
-use crate::check::Violation;
-use crate::client::history::{ConnectionId, Operation, Outcome, Request};
-use crate::client::value::{Argv, Value, overwrite, range};
+use crate::base::Violation;
+use crate::history::value::{Argv, Value, overwrite, range};
+use crate::history::{ConnectionId, Operation, Outcome, Request};
 
 /// Configurations looked at for one object at the most.
 const CONFIGURATIONS_MAX: usize = 20_000;

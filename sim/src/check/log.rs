@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::Violation;
 use super::log_time::{self, Clocks};
 use super::observer::LogRecord;
-use crate::client::history::{ConnectionId, Operation, Outcome};
-use crate::client::value::Value;
-use crate::model::{Executed, Model, ends_connection, fields};
+use crate::base::Violation;
+use crate::history::value::Value;
+use crate::history::{ConnectionId, Operation, Outcome};
+use crate::model::{Executed, Model, Window, ends_connection, fields};
 
 /// Judges a run. Where all clocks are kept in time, real time has a say in what a client may see of keys that end.
 pub fn check(
@@ -264,22 +264,12 @@ fn explain(sent: &[&Operation], logged: &[Executed]) -> Violation {
 
 // ---- reads without the log -------------------------------------------------------------------------------------------
 
-/// Milliseconds of log time between which a read ran, as far as clocks that are kept in time can say.
-#[derive(Debug, Clone, Copy)]
-pub struct Window {
-    /// A key that ended before this is gone.
-    pub from_ms: u64,
-    /// No clock was further than this.
-    pub to_ms: u64,
-}
-
-impl Window {
-    fn of(operation: &Operation) -> Self {
-        let returned = operation.returned.unwrap_or(Duration::MAX / 2);
-        Self {
-            from_ms: log_time::real_ms(operation.invoked).saturating_sub(log_time::LAG_MS),
-            to_ms: log_time::real_ms(returned) + log_time::deviation_ms(returned),
-        }
+/// The log times between which an operation ran.
+fn window_of(operation: &Operation) -> Window {
+    let returned = operation.returned.unwrap_or(Duration::MAX / 2);
+    Window {
+        from_ms: log_time::real_ms(operation.invoked).saturating_sub(log_time::LAG_MS),
+        to_ms: log_time::real_ms(returned) + log_time::deviation_ms(returned),
     }
 }
 
@@ -402,7 +392,7 @@ impl Reads<'_> {
         if operation.request.is_stale() {
             return Some(Window { from_ms: 0, to_ms: self.model.stamp_at(until) });
         }
-        self.bounded_clocks.then(|| Window::of(operation))
+        self.bounded_clocks.then(|| window_of(operation))
     }
 
     /// The earliest state from `floor` to `ceiling` that gives this reply; none if it needs no state.

@@ -16,7 +16,7 @@ use std::time::Duration;
 use steadfast_core::entry::{self, Op};
 
 use super::observer::LogRecord;
-use crate::check::Violation;
+use crate::base::Violation;
 use crate::plan::{Fault, Plan, Planned};
 use crate::ports::clock::{DRIFT_PPM, EPOCH_MS, SKEW_MS};
 

@@ -1,10 +1,8 @@
 //! The heap of a node is bounded by what it holds and by how many clients it has, whatever they do: who asks for much and takes nothing,
 //! who sends half a command, a thousand who come at once. (P37)
 
-use crate::check::Violation;
-use crate::plan::{Fault, Plan, Planned, When};
-use crate::workload::Kind;
-use crate::workload::storm::GREEDY;
+use crate::base::Violation;
+use crate::plan::{Fault, GREEDY_CLIENTS, Kind, Plan, Planned, When};
 
 /// A node with all that the clients who work make it hold: keys, the entries since a snapshot, requests under way, and what waits for
 /// peers that were away (a link holds up to 64 MiB for each, most of it shared with the log).
@@ -41,7 +39,8 @@ fn crowd_bytes(faults: &[Planned]) -> u64 {
         _ => None,
     });
     let storms: Vec<(u64, u64, u64)> = storms.collect();
-    let cost = |visitors: u64| visitors * VISITOR_BYTES + visitors.min(GREEDY) * GREEDY_BYTES;
+    let cost =
+        |visitors: u64| visitors * VISITOR_BYTES + visitors.min(GREEDY_CLIENTS) * GREEDY_BYTES;
     let there = |at: u64| {
         let there = storms.iter().filter(move |(from, to, _)| (*from..=*to).contains(&at));
         there.map(|(.., visitors)| cost(*visitors)).sum()
@@ -77,7 +76,7 @@ mod tests {
         }
         let stormy = limit_bytes(&plan);
         assert!(check(2, quiet, quiet).is_none() && check(2, quiet + 1, quiet).is_some());
-        assert_eq!(stormy - quiet, 100 * VISITOR_BYTES + GREEDY * GREEDY_BYTES);
+        assert_eq!(stormy - quiet, 100 * VISITOR_BYTES + GREEDY_CLIENTS * GREEDY_BYTES);
         assert!(check(2, quiet + 1, stormy).is_none());
         plan.faults.push(Planned { number: 3, when: When::At(1800), lasts_ms: 100, fault });
         assert_eq!(limit_bytes(&plan) - quiet, 2 * (stormy - quiet), "two of them meet");

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use super::observer::LogRecord;
-use crate::check::Violation;
-use crate::client::history::{ConnectionId, Listening};
-use crate::client::value::Value;
+use crate::base::Violation;
+use crate::history::value::Value;
+use crate::history::{ConnectionId, Listening};
 use crate::model::Model;
 
 /// Judges all that was listened to.

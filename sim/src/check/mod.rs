@@ -22,23 +22,8 @@ pub mod wall_time;
 
 use std::borrow::Cow;
 
-use crate::client::history::{Operation, Outcome};
-
-/// A promise that did not hold.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
-    /// Which check found it.
-    pub check: &'static str,
-    /// What it saw, for people.
-    pub text: String,
-}
-
-impl Violation {
-    /// See the fields.
-    pub fn new(check: &'static str, text: impl Into<String>) -> Self {
-        Self { check, text: text.into() }
-    }
-}
+use crate::base::Violation;
+use crate::history::{Operation, Outcome};
 
 /// What the judges of one history say: the witness, which has seen the log, and those that know only what the clients saw. What the
 /// witness accepts the others must accept: one of them is wrong otherwise.

@@ -10,10 +10,10 @@ use std::time::Duration;
 use steadfast_core::machine::StateMachine;
 use steadfast_server::run::Observer;
 
-use super::Violation;
 use super::corruption::{Corruptions, fake_gateways};
 use super::final_state::{self, Items};
-use crate::ports::heap;
+use crate::base::Violation;
+use crate::base::heap;
 use crate::trace::{SharedTrace, What, Who, note};
 
 /// One entry of the log, as the first node that applied it saw it.

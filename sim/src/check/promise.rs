@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -12,9 +13,10 @@ use steadfast_replication::storage::{self, LogConfig, Recovered};
 use steadfast_replication::wire::PeerFrame;
 
 use super::observer::LogRecord;
-use crate::check::Violation;
+use crate::base::Violation;
 use crate::check::quiet::Lead;
 use crate::ports::disk::SharedPlatter;
+use crate::ports::net::Tap;
 use crate::trace::Message;
 
 /// `MsgAppend`, `MsgAppendResponse`, `MsgRequestVote`, `MsgRequestVoteResponse` and `MsgHeartbeat` of eraftpb.
@@ -41,6 +43,14 @@ pub struct Promises {
     counts: BTreeMap<i32, (u64, u64)>,
     /// What was promised twice.
     pub violations: Vec<Violation>,
+}
+
+impl Tap for Mutex<Promises> {
+    fn sent(&self, _from: u64, _to: u64, body: &[u8]) {
+        self.lock().expect("no holder panics").sent(body);
+    }
+
+    fn received(&self, _from: u64, _to: u64, _body: &[u8]) {}
 }
 
 impl Promises {

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::check::Violation;
-use crate::client::history::{CUT_OFF, Operation, Outcome};
+use crate::base::Violation;
+use crate::history::{CUT_OFF, Operation, Outcome};
 use crate::plan::{Fault, Plan, Planned, Target, Trouble};
 
 /// Elections after the healing, at the most, besides those that end a leader's membership.
@@ -126,7 +126,7 @@ fn is_disturbed(operation: &Operation) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::history::{ConnectionId, Request};
+    use crate::history::{ConnectionId, Request};
     use crate::plan::{Ways, When, Whom};
     use crate::scenario;
 

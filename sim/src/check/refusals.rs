@@ -1,8 +1,8 @@
 //! Refusals that must not be. A read that may be stale needs nobody but the node that is asked, and is not refused for want of a quorum;
 //! what makes room is not refused for want of room. What such requests answer is the witness's to judge.
 
-use crate::check::Violation;
-use crate::client::history::{Operation, Outcome, Request};
+use crate::base::Violation;
+use crate::history::{Operation, Outcome, Request};
 
 /// What a read is told that has asked for a quorum.
 const ASKED: &str = "no quorum answered in time; nothing was read";
@@ -34,8 +34,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::client::history::ConnectionId;
-    use crate::client::value::argv;
+    use crate::history::ConnectionId;
+    use crate::history::value::argv;
 
     fn is_found(request: Request, said: &str) -> bool {
         let operation = Operation {

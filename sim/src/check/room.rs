@@ -2,7 +2,7 @@
 //! when snapshots make it needless, and so do older snapshots. Judged where nothing breaks: a disk that fails or followers that are
 //! away let a log grow for good reasons.
 
-use crate::check::Violation;
+use crate::base::Violation;
 use crate::plan::Head;
 
 /// Snapshots at rest, and one that is being written.

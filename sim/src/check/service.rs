@@ -7,10 +7,9 @@
 
 use std::time::Duration;
 
-use crate::check::Violation;
-use crate::client::history::{CUT_OFF, Listening, Operation, Outcome};
-use crate::client::reading_takes;
-use crate::client::value::Value;
+use crate::base::Violation;
+use crate::history::value::Value;
+use crate::history::{CUT_OFF, Listening, Operation, Outcome, reading_takes};
 use crate::model::{fields, patience_ms};
 
 /// After the healing: elections, restarts, whatever has to be caught up.
@@ -102,7 +101,7 @@ fn may_wait(operation: &Operation) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::history::{ConnectionId, Request};
+    use crate::history::{ConnectionId, Request};
 
     fn at(ms: u64) -> Duration {
         Duration::from_millis(ms)

@@ -8,7 +8,7 @@ use steadfast_core::entry;
 use steadfast_server::config::Config;
 
 use super::observer::LogRecord;
-use crate::check::Violation;
+use crate::base::Violation;
 use crate::check::log_time::real_ms;
 use crate::model::Model;
 use crate::plan::Plan;

@@ -9,7 +9,7 @@ use steadfast_core::base::stamp::Stamp;
 use steadfast_core::entry;
 
 use super::observer::LogRecord;
-use crate::check::Violation;
+use crate::base::Violation;
 use crate::check::log_time::{Clocks, real_ms};
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::command::error;
-use crate::client::history::ConnectionId;
-use crate::client::value::{Argv, Value};
+use crate::history::ConnectionId;
+use crate::history::value::{Argv, Value};
 
 /// See the file's head.
 #[derive(Debug, Clone, Default)]

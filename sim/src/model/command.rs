@@ -1,7 +1,7 @@
 //! The model's commands, each as a page of Redis's documentation says it.
 
 use super::{Item, Model, fields, scripts};
-use crate::client::value::{Argv, Value, overwrite, range};
+use crate::history::value::{Argv, Value, overwrite, range};
 
 pub(super) fn error(text: &str) -> Value {
     Value::Error(text.to_owned())
@@ -183,7 +183,7 @@ impl Model {
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) -> bool {
-        if key.starts_with(fields::PREFIX) {
+        if key.starts_with(crate::history::HASH_PREFIX) {
             return self.delete_hash(key);
         }
         let there = self.items.contains_key(key);

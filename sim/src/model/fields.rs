@@ -5,10 +5,8 @@ use std::borrow::Cow;
 
 use super::Model;
 use super::command::{error, number};
-use crate::client::value::{Argv, Value};
+use crate::history::value::{Argv, Value};
 
-/// What the keys of hashes begin with.
-pub const PREFIX: &[u8] = b"hash:";
 /// All fields that a hash may have.
 pub const FIELDS: [&[u8]; 4] = [b"a", b"b", b"c", b"d"];
 

@@ -2,7 +2,7 @@
 
 use super::command::{error, number};
 use super::{Item, Model};
-use crate::client::value::Value;
+use crate::history::value::Value;
 
 impl Model {
     /// Executes one of these commands.

@@ -2,7 +2,7 @@
 
 use super::command::error;
 use super::{Item, Model};
-use crate::client::value::Value;
+use crate::history::value::Value;
 
 /// What the keys of lists begin with.
 pub const PREFIX: &[u8] = b"queue:";

@@ -10,9 +10,8 @@ use steadfast_core::entry::{self, Body, Op, Part};
 
 use reference::Reference;
 
-use crate::check::log::Window;
-use crate::client::history::ConnectionId;
-use crate::client::value::{Argv, Value, range, readable_argv};
+use crate::history::ConnectionId;
+use crate::history::value::{Argv, Value, range, readable_argv};
 
 mod channels;
 mod command;
@@ -26,6 +25,15 @@ mod waiting;
 
 pub use channels::ends_connection;
 pub use waiting::patience_ms;
+
+/// Milliseconds of log time between which a read ran, as far as clocks that are kept in time can say.
+#[derive(Debug, Clone, Copy)]
+pub struct Window {
+    /// A key that ended before this is gone.
+    pub from_ms: u64,
+    /// No clock was further than this.
+    pub to_ms: u64,
+}
 
 /// The prefix of the keys that `evict-protect-keys` names in the scenario `full-cache`.
 pub const PROTECTED_PREFIX: &[u8] = b"protected:";

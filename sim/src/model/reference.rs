@@ -9,7 +9,7 @@ use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_server::replica::sandbox::LuaSurroundings;
 use steadfast_server::resp::{Protocol, encode};
 
-use crate::client::value::{Parsed, Value, parse};
+use crate::history::value::{Parsed, Value, parse};
 
 /// See the file's head.
 #[derive(Default)]

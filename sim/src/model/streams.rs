@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::command::{error, number};
 use super::{Item, Model};
-use crate::client::value::{Argv, Value};
+use crate::history::value::{Argv, Value};
 
 /// How many pending entries XAUTOCLAIM looks at for each that it may claim.
 const LOOKED_AT: usize = 10;

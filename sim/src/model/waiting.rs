@@ -2,7 +2,7 @@
 //! something is done.
 
 use super::{Executed, Model};
-use crate::client::value::{Argv, Value};
+use crate::history::value::{Argv, Value};
 
 /// A request that waits.
 #[derive(Debug, Clone)]

@@ -11,12 +11,17 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::workload::Mix;
-
 mod fault;
 mod fit;
+mod mix;
+mod planted;
 
 pub use fault::{DiskError, Fault, Files, Members, Planned, Target, Trouble, Ways, When, Whom};
+pub use mix::{EXPIRY_COMMANDS, Kind, Mix, REGISTER_COMMANDS};
+pub use planted::Planted;
+
+/// How many of the first clients of a connection storm request large replies and never read them.
+pub const GREEDY_CLIENTS: u64 = 2;
 
 /// Version of the plan's form and of what the simulator makes of it.
 pub const VERSION: u32 = 1;

@@ -1,8 +1,7 @@
 //! The faults of the swarm, over commands of all kinds: whatever a command does, it does it once, on every node, and its client is told.
 
 use super::swarm;
-use crate::plan::Plan;
-use crate::workload::Kind;
+use crate::plan::{Kind, Plan};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);

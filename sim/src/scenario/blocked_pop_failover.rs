@@ -2,8 +2,7 @@
 //! first, once, whoever leads by then.
 
 use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Fault, Plan, Target, Ways, When};
-use crate::workload::Kind;
+use crate::plan::{Fault, Kind, Plan, Target, Ways, When};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut sketch = Sketch::new(seed, "blocked-pop-failover", 3);

@@ -2,8 +2,7 @@
 //! `stream-node-max-entries` (`world/build.rs`). All replicas must change a setting at the same entry.
 
 use super::swarm;
-use crate::plan::Plan;
-use crate::workload::Kind;
+use crate::plan::{Kind, Plan};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);

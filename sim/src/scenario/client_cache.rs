@@ -3,8 +3,7 @@
 
 use super::sketch::{FORMED_MS, Sketch, cut};
 use super::swarm;
-use crate::plan::{Plan, Target, Ways, When};
-use crate::workload::Kind;
+use crate::plan::{Kind, Plan, Target, Ways, When};
 
 const WORK: [Kind; 4] = [Kind::Copies, Kind::Copies, Kind::Registers, Kind::Expiry];
 

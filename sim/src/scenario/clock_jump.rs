@@ -2,8 +2,7 @@
 //! follow a majority only.
 
 use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Class, Fault, Plan, Target, Ways, When};
-use crate::workload::Kind;
+use crate::plan::{Class, Fault, Kind, Plan, Target, Ways, When};
 
 const HOUR_MS: i64 = 3_600_000;
 /// The workloads that use TTLs, dates and stream ids.

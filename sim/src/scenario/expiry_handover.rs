@@ -2,9 +2,8 @@
 //! ends early, none lives on.
 
 use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{ClockPlan, Fault, Plan, Target, Ways, When};
+use crate::plan::{ClockPlan, Fault, Kind, Plan, Target, Ways, When};
 use crate::ports::clock::{DRIFT_PPM, SKEW_MS};
-use crate::workload::Kind;
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut sketch = Sketch::new(seed, "expiry-handover", 3);

@@ -1,8 +1,7 @@
 //! Databases are flushed, and keys change, while snapshots are written step by step; nodes start again from them, or are sent one.
 
 use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Fault, Plan, Target, Ways, When};
-use crate::workload::Kind;
+use crate::plan::{Fault, Kind, Plan, Target, Ways, When};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut sketch = Sketch::new(seed, "flushed-state", 3);

@@ -2,8 +2,8 @@
 //! lock, the queue and the keys of `evict-protect-keys` stay.
 
 use super::swarm;
-use crate::plan::Plan;
-use crate::workload::{Kind, cache};
+use crate::plan::{Kind, Plan};
+use crate::workload::cache;
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);

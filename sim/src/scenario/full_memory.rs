@@ -2,8 +2,7 @@
 //! exceeds the share of lock-like keys here, but `evict-protect-keys` names it.
 
 use super::swarm;
-use crate::plan::Plan;
-use crate::workload::Kind;
+use crate::plan::{Kind, Plan};
 
 /// Less than the keys take that clients use here.
 const BYTES: u64 = 380;

@@ -2,8 +2,7 @@
 //! them, and snapshots take the place of messages.
 
 use super::swarm;
-use crate::plan::Plan;
-use crate::workload::Kind;
+use crate::plan::{Kind, Plan};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);

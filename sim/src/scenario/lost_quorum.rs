@@ -1,8 +1,7 @@
 //! Two of three nodes are gone for long, the leader among them, and clients ask whoever is left where to go.
 
 use super::sketch::{FORMED_MS, Sketch};
-use crate::plan::{Fault, Plan, Target, When};
-use crate::workload::Kind;
+use crate::plan::{Fault, Kind, Plan, Target, When};
 
 /// When the faults end: each lasts until everybody must know of it, and then some time.
 const LONG_MS: u64 = 24_000;

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::base::draw::Draws;
-use crate::plan::{Class, ClockPlan, Head, Plan, SCRUB_PAUSE_MS, VERSION};
+use crate::plan::{Class, ClockPlan, Head, Mix, Plan, SCRUB_PAUSE_MS, VERSION};
 use crate::ports::clock::{DRIFT_PPM, SKEW_MS};
-use crate::workload::Mix;
 
 mod all_commands;
 mod big_values;

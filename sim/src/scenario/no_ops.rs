@@ -1,8 +1,7 @@
 //! The faults of the swarm, over clients many of whose writes change nothing, and are answered without the log where a read would be.
 
 use super::swarm;
-use crate::plan::Plan;
-use crate::workload::Kind;
+use crate::plan::{Kind, Plan};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);

@@ -2,8 +2,7 @@
 //! it allocates the memory, although the nodes have different limits.
 
 use super::swarm;
-use crate::plan::Plan;
-use crate::workload::Kind;
+use crate::plan::{Kind, Plan};
 
 const MEMORY_BYTES: u64 = 96 << 20;
 

@@ -2,8 +2,7 @@
 //! says anything newer, and those who start again know less.
 
 use super::sketch::{FORMED_MS, Sketch};
-use crate::plan::{Fault, Plan, Target, When};
-use crate::workload::Kind;
+use crate::plan::{Fault, Kind, Plan, Target, When};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut sketch = Sketch::new(seed, "paused-newcomer", 3);

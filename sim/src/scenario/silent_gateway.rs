@@ -2,8 +2,7 @@
 //! all the same go on.
 
 use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Fault, Plan, Target, Ways, When};
-use crate::workload::Kind;
+use crate::plan::{Fault, Kind, Plan, Target, Ways, When};
 
 /// When the faults end: each needs room for a session.
 const LONG_MS: u64 = 20_000;

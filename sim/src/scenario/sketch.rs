@@ -1,8 +1,7 @@
 //! A designed plan in the making: settings that bring much about in a short time, and faults one after the other.
 
 use crate::base::draw::Draws;
-use crate::plan::{Fault, Head, Plan, Planned, Target, Ways, When, Whom};
-use crate::workload::Kind;
+use crate::plan::{Fault, Head, Kind, Plan, Planned, Target, Ways, When, Whom};
 
 /// When the faults of a designed scenario end: there are few of them, and they come early.
 pub(super) const HEAL_MS: u64 = 8_000;

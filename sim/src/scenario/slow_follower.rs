@@ -2,9 +2,8 @@
 //! it has not confirmed. It gets the log, and never a snapshot.
 
 use super::sketch::{FORMED_MS, Sketch};
-use crate::plan::{Fault, Plan, Target, Trouble, When};
+use crate::plan::{Fault, Kind, Plan, Target, Trouble, When};
 use crate::ports::net::Streams;
-use crate::workload::Kind;
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut sketch = Sketch::new(seed, "slow-follower", 3);

@@ -1,8 +1,7 @@
 //! The leader's disk becomes slow for good. The other two nodes could serve every client, so the leader must transfer its leadership.
 
 use super::sketch::Sketch;
-use crate::plan::{Fault, Plan, Target, Ways, When, Whom};
-use crate::workload::Kind;
+use crate::plan::{Fault, Kind, Plan, Target, Ways, When, Whom};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut sketch = Sketch::new(seed, "slow-leader", 3);

@@ -1,8 +1,7 @@
 //! Keys that end while they are watched, and WATCH in one pipeline with what follows it. Nothing breaks.
 
 use super::sketch::Sketch;
-use crate::plan::Plan;
-use crate::workload::Kind;
+use crate::plan::{Kind, Plan};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut sketch = Sketch::new(seed, "watched-deadlines", 3);

@@ -4,7 +4,6 @@
 use super::outcome::Outcome;
 use super::sweep::{Setting, events, one, sweep};
 use super::{Exit, progress::Progress};
-use crate::outputln;
 use crate::scenario::Scenario;
 
 /// Events shown before the first that differs.

@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::runs::Runs;
 use super::sweep::{Setting, sweep};
 use super::{Exit, replay_command};
-use crate::{outputln, scenario};
+use crate::scenario;
 
 /// Where outcomes come from.
 #[derive(Debug)]

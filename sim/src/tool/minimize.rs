@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::outcome::Outcome;
 use super::sweep::{Setting, sweep};
-use crate::plan::{Plan, Planned, When};
-use crate::workload::Kind;
+use crate::plan::{Kind, Plan, Planned, When};
 
 /// What came of it.
 #[derive(Debug)]

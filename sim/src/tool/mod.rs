@@ -5,16 +5,18 @@
 
 use std::process::ExitCode;
 
-use crate::canary::{self, Entry, Planted};
-use crate::plan::Plan;
+use crate::canary::{self, Entry};
+use crate::plan::{Plan, Planted};
 use crate::scenario;
+
+#[macro_use]
+pub mod output;
 
 pub mod diff;
 mod gates;
 pub mod marks;
 pub mod minimize;
 pub mod outcome;
-pub mod output;
 pub mod planted;
 pub mod progress;
 pub mod replay;

@@ -8,7 +8,6 @@ use super::runs::scenario_named;
 use super::sweep::{Setting, sweep};
 use super::{Exit, planted_named};
 use crate::canary::{self, Entry, Judge};
-use crate::outputln;
 
 /// What there is to be found.
 pub fn list() -> Exit {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::outcome::{Outcome, TIMEOUT};
 use super::{Exit, planted_option};
-use crate::outputln;
 use crate::plan::Plan;
 use crate::world::{Report, simulate};
 

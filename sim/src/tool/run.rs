@@ -9,7 +9,6 @@ use super::runs::Runs;
 use super::sweep::{Setting, sweep};
 use super::{Exit, planted_option, replay_command};
 use crate::base::fault_counts::Happened;
-use crate::outputln;
 use crate::plan::Plan;
 
 /// A sweep of so many seeds of the swarm must have met everything that can happen (`base/fault_counts.rs`).

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use twox_hash::XxHash3_128;
 
-use crate::ports::heap;
+use crate::base::heap;
 
 mod event;
 

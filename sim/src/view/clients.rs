@@ -7,7 +7,7 @@ use super::axis::seconds;
 use super::canvas::{Canvas, Layer, Rank};
 use super::scene::Scene;
 use super::svg::{Element, px};
-use crate::client::history::{Operation, Outcome};
+use crate::history::{Operation, Outcome};
 use crate::trace::Who;
 
 /// Width of a bar; those of a pipeline stand side by side.

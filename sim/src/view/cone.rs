@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::spans::named_nodes;
 use super::wire::{Fate, Flight, is_heartbeat};
-use crate::client::history::{Operation, Outcome};
+use crate::history::{Operation, Outcome};
 use crate::trace::{Event, Message, What, Who};
 use crate::world::Report;
 
@@ -260,7 +260,7 @@ mod tests {
     fn an_operation_is_a_subject() {
         let mut report = sample::report();
         let text = format!("{}: acknowledged, and not in the log", report.operations[0].readable());
-        report.violations[0] = crate::check::Violation::new("durability", text);
+        report.violations[0] = crate::base::Violation::new("durability", text);
         let subject = subject(&report).expect("there is a violation");
         assert_eq!(subject.at, Duration::from_millis(1012));
         assert_eq!(subject.entries, [7].into(), "the only one between invocation and return");
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn a_client_is_a_subject() {
         let mut report = sample::report();
-        let violation = |text: &str| crate::check::Violation::new("lock-kept", text);
+        let violation = |text: &str| crate::base::Violation::new("lock-kept", text);
         report.violations[0] = violation("c2: the lock is gone");
         assert_eq!(subject(&report).expect("there is a violation").operations, [2].into());
         report.violations[0] = violation("nobody: the lock is gone");

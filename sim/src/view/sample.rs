@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::wire::message;
+use crate::base::Violation;
 use crate::base::fault_counts::Happened;
-use crate::check::Violation;
 use crate::check::observer::LogRecord;
-use crate::client::history::{ConnectionId, Operation, Outcome, Request};
-use crate::client::value::Value;
+use crate::history::value::Value;
+use crate::history::{ConnectionId, Operation, Outcome, Request};
 use crate::plan::{Fault, Planned, Target, Ways, When, Whom};
 use crate::trace::{Event, Message, What, Who};
 use crate::world::Report;

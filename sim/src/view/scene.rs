@@ -9,7 +9,7 @@ use super::notes::{self, Note};
 use super::roles::{self, Stretch};
 use super::spans::{self, Span};
 use super::wire::{self, Flight};
-use crate::client::history::Operation;
+use crate::history::Operation;
 use crate::trace::{What, Who};
 use crate::world::Report;
 

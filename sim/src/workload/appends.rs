@@ -2,8 +2,8 @@
 
 use super::Work;
 use crate::check::cycles;
-use crate::client::history::Request;
-use crate::client::value::{Argv, argv};
+use crate::history::Request;
+use crate::history::value::{Argv, argv};
 
 /// Steps after which a client goes on to new keys, so that lists stay short.
 const STEPS_PER_GENERATION: u64 = 40;

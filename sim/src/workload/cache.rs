@@ -2,8 +2,8 @@
 //! knows no `OOM` and ignores the eviction of a protected key, so a refused write and a lost key both contradict it.
 
 use super::Work;
-use crate::client::history::Request;
-use crate::client::value::{Value, argv};
+use crate::history::Request;
+use crate::history::value::{Value, argv};
 use crate::model::{PROTECTED_PREFIX, lists};
 
 /// The `maxmemory` for this workload. A twentieth of it is enough for the lock of `locks.rs`, and for no cache entry: the model cannot

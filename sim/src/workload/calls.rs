@@ -12,11 +12,11 @@ use tokio::time::{sleep, timeout};
 
 use super::storm::Storm;
 use super::{Shared, now, operator};
+use crate::base::Violation;
 use crate::base::draw::Draws;
-use crate::check::Violation;
-use crate::client::history::Request;
-use crate::client::value::{Value, argv, encode_command};
 use crate::client::{Client, MALFORMED, Notebook, read_reply};
+use crate::history::Request;
+use crate::history::value::{Value, argv, encode_command};
 use crate::plan::Members;
 use crate::ports::net::ClientStream;
 

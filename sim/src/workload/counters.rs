@@ -2,8 +2,8 @@
 //! may see smaller than what was acknowledged before.
 
 use super::Work;
-use crate::client::history::{Outcome, Request};
-use crate::client::value::Value;
+use crate::history::value::Value;
+use crate::history::{Outcome, Request};
 
 /// What is known of a counter.
 #[derive(Debug, Default, Clone, Copy)]

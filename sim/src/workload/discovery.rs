@@ -2,8 +2,8 @@
 //! asked, at any time. What it says is judged by who lived then (`check/directions.rs`).
 
 use super::{Work, now, operator};
-use crate::client::history::Direction;
-use crate::client::value::{Argv, argv};
+use crate::history::Direction;
+use crate::history::value::{Argv, argv};
 
 impl Work {
     pub(super) async fn look_for_the_leader(&mut self) {

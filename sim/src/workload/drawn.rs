@@ -5,8 +5,8 @@ use steadfast_core::commands::resolve;
 use steadfast_generate::{Call, Dice, Step, step};
 
 use super::Work;
-use crate::client::history::Request;
-use crate::client::value::Argv;
+use crate::history::Request;
+use crate::history::value::Argv;
 
 /// The idle time depends on the reads that a node has served, so the log does not determine the reply.
 fn asks_for_idle_time(call: &Call) -> bool {

@@ -6,32 +6,8 @@ use tokio::time::sleep;
 
 use super::{Mix, Work};
 use crate::base::draw::Draws;
-use crate::client::history::Request;
-use crate::client::value::argv;
-
-/// What can be done with them.
-pub(super) const COMMANDS: [&str; 20] = [
-    "GET",
-    "SET PX",
-    "GET",
-    "SET PX",
-    "SET NX PX",
-    "SET KEEPTTL",
-    "PEXPIRE",
-    "PERSIST",
-    "PTTL",
-    "EXISTS",
-    "GETEX",
-    "SETEX",
-    "PSETEX",
-    "EXPIRE",
-    "PEXPIRE NX",
-    "PEXPIRE XX",
-    "PEXPIRE GT",
-    "PEXPIRE LT",
-    "TTL",
-    "PEXPIRETIME",
-];
+use crate::history::Request;
+use crate::history::value::argv;
 
 impl Work {
     pub(super) async fn use_short_lives(&mut self) {

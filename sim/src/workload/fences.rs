@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{Work, now};
-use crate::client::history::{Outcome, Request};
-use crate::client::value::{Value, argv};
+use crate::history::value::{Value, argv};
+use crate::history::{Outcome, Request};
 
 const LOCK: &[u8] = b"fenced";
 

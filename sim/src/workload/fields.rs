@@ -4,8 +4,8 @@
 use super::{Work, now};
 use crate::base::draw::Draws;
 use crate::check::log_time::real_ms;
-use crate::client::history::Request;
-use crate::model::fields::{FIELDS, PREFIX};
+use crate::history::{HASH_PREFIX, Request};
+use crate::model::fields::FIELDS;
 
 impl Work {
     pub(super) async fn use_fields(&mut self) {
@@ -22,7 +22,7 @@ impl Work {
 
 /// One request on fields that end; if it writes, then `value`. Ends that are times follow soon after `now_ms`, or have just passed.
 pub fn request(draws: &mut Draws, value: &[u8], now_ms: u64) -> Request {
-    let hash = [PREFIX, draws.below(3).to_string().as_bytes()].concat();
+    let hash = [HASH_PREFIX, draws.below(3).to_string().as_bytes()].concat();
     let hash = hash.as_slice();
     let (one, other) = (draws.pick(&FIELDS), draws.pick(&FIELDS));
     let ms = draws.between(1, 1500);

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{Work, now};
-use crate::canary::Planted;
-use crate::client::history::Request;
-use crate::client::value::{Argv, Value, argv};
+use crate::history::Request;
+use crate::history::value::{Argv, Value, argv};
+use crate::plan::Planted;
 
 const STREAM: &[u8] = b"jobs";
 const GROUP: &[u8] = b"workers";

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::counters::number;
 use super::{Work, now};
-use crate::canary::Planted;
-use crate::client::history::{Outcome, Request};
-use crate::client::value::{Value, argv};
+use crate::history::value::{Value, argv};
+use crate::history::{Outcome, Request};
 use crate::model::scripts;
+use crate::plan::Planted;
 
 const WINDOW_MS: u64 = 400;
 /// Share of a window that is counted on, in percent: the rest is for drift.

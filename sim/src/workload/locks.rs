@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{Work, now};
-use crate::canary::Planted;
-use crate::client::history::{Outcome, Request};
-use crate::client::value::{Value, argv};
+use crate::history::value::{Value, argv};
+use crate::history::{Outcome, Request};
 use crate::model::scripts;
+use crate::plan::Planted;
 
 /// Share of the TTL that a careful holder believes in, in percent: the rest is for drift.
 const TRUST_PERCENT: u64 = 95;

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use super::Work;
-use crate::client::history::Request;
-use crate::client::value::argv;
+use crate::history::Request;
+use crate::history::value::argv;
 
 impl Work {
     pub(super) async fn use_channels(&mut self) {

@@ -15,7 +15,6 @@ mod jobs;
 mod limiter;
 mod locks;
 mod messages;
-mod mix;
 mod operator;
 mod oversized;
 mod queues;
@@ -30,16 +29,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-pub use mix::Mix;
-
+use crate::base::Violation;
 use crate::base::draw::Draws;
-use crate::canary::Planted;
-use crate::check::Violation;
 use crate::client::Client;
-use crate::client::history::{Direction, Outcome, Request};
+use crate::history::{Direction, Outcome, Request};
+use crate::plan::{Kind, Mix, Planted};
 
 /// The longest pause before a step, while there is work left.
 const PAUSE_MS: u64 = 8;
@@ -63,71 +59,6 @@ const KEYS: [&[u8]; 15] = [
     b"watched:1",
     b"watched:2",
 ];
-
-/// A kind of work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Kind {
-    /// Counters: `counters.rs`.
-    Counters,
-    /// Single values, in pipelines: `registers.rs`.
-    Registers,
-    /// Transfers with and without WATCH: `transactions.rs`.
-    Transactions,
-    /// Keys that end: `expiry.rs`.
-    Expiry,
-    /// redis-py's lock: `locks.rs`.
-    Locks,
-    /// Lists that are appended to: `appends.rs`.
-    Appends,
-    /// A rate limiter: `limiter.rs`.
-    Limiter,
-    /// Keys that end while they are watched: `expiry.rs`.
-    Watched,
-    /// Queues with clients that wait: `queues.rs`.
-    Queues,
-    /// Scripts that write what they draw by chance: `random.rs`.
-    Random,
-    /// A script that fills a database and flushes it: `random.rs`.
-    Flushes,
-    /// Channels that are published to and listened to: `messages.rs`.
-    Messages,
-    /// Copies of what was read, and when they are old: `client_cache.rs`.
-    Copies,
-    /// Commands of all kinds: `drawn.rs`.
-    Drawn,
-    /// Questions where the leader is: `discovery.rs`.
-    Seekers,
-    /// Fencing tokens of locks: `fences.rs`.
-    Fences,
-    /// Jobs in a stream, and a group that does them: `jobs.rs`.
-    Jobs,
-    /// Fields of hashes that end: `fields.rs`.
-    Fields,
-    /// Requests that need more memory than a node has: `oversized.rs`.
-    Oversized,
-    /// A cache that is always full: `cache.rs`.
-    Cache,
-    /// High databases, stream trimming and the settings that they depend on: `settings.rs`.
-    Settings,
-}
-
-impl Kind {
-    /// All that plain seeds draw from. `Random` and `Flushes` are for scenarios: the model can't follow them, and most checks have
-    /// nothing to say of them; so are `Messages`, `Copies`, `Drawn`, `Fences`, `Jobs` and `Fields`, which scenarios of their own put
-    /// under all faults of the swarm.
-    pub const ALL: [Self; 9] = [
-        Self::Counters,
-        Self::Registers,
-        Self::Transactions,
-        Self::Expiry,
-        Self::Locks,
-        Self::Appends,
-        Self::Limiter,
-        Self::Watched,
-        Self::Queues,
-    ];
-}
 
 /// What all clients of a run know together. They share it outside the simulated world.
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use crate::client::read_reply;
-use crate::client::value::{Argv, Value, argv, encode_command};
+use crate::history::value::{Argv, Value, argv, encode_command};
 use crate::plan::Members;
 use crate::ports::net::{ClientStream, PEER_PORT};
 

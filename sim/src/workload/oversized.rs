@@ -2,8 +2,8 @@
 //! answer (`model/reference.rs`), and the memory checker finds a node that allocates before it refuses.
 
 use super::Work;
-use crate::client::history::Request;
-use crate::client::value::Argv;
+use crate::history::Request;
+use crate::history::value::Argv;
 
 /// A length that exceeds the replicated budget in the scenario `oversized`, but fits into the memory of its larger nodes.
 const BETWEEN_LIMITS_BYTES: u64 = 58 << 20;

@@ -2,8 +2,8 @@
 //! most one client, the one that came first, and none is lost.
 
 use super::Work;
-use crate::client::history::Request;
-use crate::client::value::{Argv, argv};
+use crate::history::Request;
+use crate::history::value::{Argv, argv};
 use crate::model::lists::PREFIX;
 
 /// Queues of a run.

@@ -2,7 +2,7 @@
 //! promise (`equal-state`).
 
 use super::Work;
-use crate::client::history::Request;
+use crate::history::Request;
 use crate::model::scripts;
 
 impl Work {

@@ -3,40 +3,9 @@
 
 use super::{Mix, Work};
 use crate::base::draw::Draws;
-use crate::client::history::Request;
-use crate::client::value::argv;
+use crate::history::Request;
+use crate::history::value::argv;
 use crate::model::scripts;
-
-/// What can be done; GET and SET are twice as likely.
-pub(super) const COMMANDS: [&str; 27] = [
-    "GET",
-    "SET",
-    "GET",
-    "SET",
-    "SET NX",
-    "SET XX GET",
-    "GETSET",
-    "APPEND",
-    "STRLEN",
-    "DEL",
-    "MSET",
-    "MGET",
-    "DECR",
-    "DECRBY",
-    "GETDEL",
-    "SETNX",
-    "GETRANGE",
-    "SETRANGE",
-    "RENAME",
-    "RENAMENX",
-    "COPY",
-    "TYPE",
-    "MSETNX",
-    "UNLINK",
-    "TOUCH",
-    "MULTI",
-    "DISCARD",
-];
 
 impl Work {
     pub(super) async fn use_registers(&mut self) {

@@ -2,8 +2,8 @@
 //! streams by whole nodes. The reference state machine says what each must answer (`model/reference.rs`).
 
 use super::Work;
-use crate::client::history::Request;
-use crate::client::value::Argv;
+use crate::history::Request;
+use crate::history::value::Argv;
 
 /// The databases that the clients use. Database 0 is left to the simulator's own keys.
 const DATABASES: [u64; 3] = [16, 256, 1023];

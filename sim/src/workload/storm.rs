@@ -9,18 +9,17 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
+use crate::base::Violation;
 use crate::base::draw::Draws;
-use crate::check::Violation;
-use crate::client::value::{Value, argv, encode_command};
 use crate::client::{MALFORMED, read_reply};
+use crate::history::value::{Value, argv, encode_command};
+use crate::plan::GREEDY_CLIENTS;
 use crate::ports::net::ClientStream;
 
 /// Who stays this long after the storm and has no answer, was not served.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Commands that are sent by those who never read: more than what fits into a small output.
 const UNREAD: usize = 50;
-/// The first visitors of a storm ask for so much, and take nothing of it.
-pub const GREEDY: u64 = 2;
 /// Enough to exceed the memory checker's limit if a node buffers all replies (injected bug `output-unbounded`). The node runs every
 /// one of these commands, so a larger number slows the simulator down.
 const GREEDY_COMMANDS: usize = 200;
@@ -55,7 +54,7 @@ impl Storm {
         let stays = Duration::from_millis(draws.between(1, stays.as_millis() as u64));
         let mut bytes = Vec::new();
         match draws.below(5) {
-            _ if visitor < GREEDY => {
+            _ if visitor < GREEDY_CLIENTS => {
                 // Each reply has about 200 kB and needs no other node.
                 let command = argv([b"COMMAND", b"DOCS"]);
                 (0..GREEDY_COMMANDS).for_each(|_| encode_command(&mut bytes, &command));

@@ -3,10 +3,10 @@
 //! all accounts begin with nothing, and a look at all of them always sums to nothing.
 
 use super::Work;
-use crate::canary::Planted;
-use crate::client::history::Request;
-use crate::client::value::{Value, argv};
+use crate::history::Request;
+use crate::history::value::{Value, argv};
 use crate::model::scripts;
+use crate::plan::Planted;
 
 impl Work {
     pub(super) async fn transfer(&mut self) {

@@ -25,22 +25,21 @@ use super::stops::IN_ORDER;
 use super::{NodeHandle, World};
 use crate::base::draw::Draws;
 use crate::base::fault_counts::Happened;
-use crate::canary::Planted;
+use crate::base::heap;
 use crate::check::observer::NodeObserver;
 use crate::check::promise::Promises;
 use crate::check::wall_time::ClockHistory;
 use crate::client::{Client, Notebook};
 use crate::model::PROTECTED_PREFIX;
-use crate::plan::{ClockPlan, Head, Plan};
+use crate::plan::{ClockPlan, Head, Kind, Plan, Planted};
 use crate::ports::clock::{EPOCH_MS, SimClock};
 use crate::ports::disk::SharedPlatter;
-use crate::ports::heap;
 use crate::ports::net::{CLIENT_PORT, Outside, PEER_PORT, Tap, TurmoilNet, Weather};
 use crate::ports::pause::Pausable;
 use crate::scenario::{NO_OPS, SWARM, interrupted_formation};
 use crate::trace::{Message, SharedTrace, What, Who, note};
 use crate::workload::calls::Attendant;
-use crate::workload::{Kind, Shared, Work};
+use crate::workload::{Shared, Work};
 
 /// The host of all clients: a host costs a turn of its own runtime in each millisecond, and all faults mean all clients.
 pub(super) const CLIENTS: &str = "clients";
@@ -302,7 +301,8 @@ fn add_node(
             gate: gate.clone(),
             tap: Some(Arc::new(Wire(SharedTrace::clone(&notebook.trace)))),
         };
-        let net = TurmoilNet::new(Arc::clone(&promises), host.reads_to_panic).within(outside);
+        let net = TurmoilNet::new(Arc::<Mutex<Promises>>::clone(&promises), host.reads_to_panic)
+            .within(outside);
         let parts = Parts {
             net: net.clone(),
             peers: net,

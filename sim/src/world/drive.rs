@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::World;
+use crate::base::Violation;
 use crate::base::panics;
-use crate::check::Violation;
 use crate::check::log_time::Clocks;
 use crate::workload::Shared;
 

@@ -13,8 +13,8 @@ use turmoil::Sim;
 
 use crate::base::draw::Draws;
 use crate::base::fault_counts::{self, Happened};
+use crate::base::heap;
 use crate::base::panics;
-use crate::canary::Planted;
 use crate::check::log_time::Clocks;
 use crate::check::observer::{Evidence, LogRecord};
 use crate::check::promise::Promises;
@@ -24,12 +24,11 @@ use crate::check::{
     refusals, room, service, silence,
 };
 use crate::client::Notebook;
-use crate::client::history::{Operation, SharedHistory};
+use crate::history::{Operation, SharedHistory};
 use crate::model::Model;
-use crate::plan::{Plan, Planned};
+use crate::plan::{Plan, Planned, Planted};
 use crate::ports::clock::SimClock;
 use crate::ports::disk::{Back, SharedPlatter, SimDisk};
-use crate::ports::heap;
 use crate::ports::net::Weather;
 use crate::ports::pause::PauseSwitch;
 use crate::trace::{Event, SharedTrace, What, Who, note_at};

@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 
 use super::World;
 use super::expected_exits::{self, Mishap};
+use crate::base::Violation;
 use crate::base::fault_counts;
-use crate::check::Violation;
 use crate::ports::disk::IoEvent;
 use crate::trace::{SharedTrace, What, Who, note_at};
 

@@ -13,11 +13,12 @@ use steadfast_sim::base::draw::Draws;
 use steadfast_sim::check::log_time::Clocks;
 use steadfast_sim::check::observer::LogRecord;
 use steadfast_sim::check::{Opinions, final_state, log};
-use steadfast_sim::client::history::{ConnectionId, Operation, Outcome, Request};
-use steadfast_sim::client::value::{Value, argv, code};
+use steadfast_sim::history::value::{Value, argv, code};
+use steadfast_sim::history::{ConnectionId, Operation, Outcome, Request};
 use steadfast_sim::model::{Item, Model, scripts};
+use steadfast_sim::plan::Mix;
 use steadfast_sim::ports::clock::EPOCH_MS;
-use steadfast_sim::workload::{Mix, expiry, fields, registers};
+use steadfast_sim::workload::{expiry, fields, registers};
 
 /// Clocks that say anything.
 const WILD: Clocks = Clocks::Wild { new_leader_ms: 0 };

@@ -4,10 +4,11 @@
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
 use steadfast_sim::base::draw::Draws;
-use steadfast_sim::client::history::Request;
-use steadfast_sim::client::value::{Argv, Value, argv};
+use steadfast_sim::history::Request;
+use steadfast_sim::history::value::{Argv, Value, argv};
 use steadfast_sim::model::{Model, scripts};
-use steadfast_sim::workload::{Mix, expiry, fields, registers};
+use steadfast_sim::plan::Mix;
+use steadfast_sim::workload::{expiry, fields, registers};
 
 use crate::redis::{Redis, Wire};
 use crate::script::Answer;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use steadfast_sim::canary::Planted;
+use steadfast_sim::plan::Planted;
 use steadfast_sim::scenario;
 use steadfast_sim::trace::What;
 use steadfast_sim::world::{Report, simulate};

@@ -13,8 +13,8 @@ use std::time::Duration;
 use steadfast_replication::ports;
 
 use crate::base::draw::Draws;
+use crate::base::heap;
 use crate::ports::gate::Gate;
-use crate::ports::heap;
 
 mod faults;
 mod inode;

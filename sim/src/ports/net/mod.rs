@@ -15,9 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::base::draw::Draws;
-use crate::check::promise::Promises;
+use crate::base::heap;
 use crate::ports::gate::Gate;
-use crate::ports::heap;
 
 mod chaos;
 mod conditions;
@@ -57,7 +56,7 @@ pub struct Outside {
 /// See the file's head.
 #[derive(Clone)]
 pub struct TurmoilNet {
-    promises: Arc<Mutex<Promises>>,
+    promises: Arc<dyn Tap>,
     /// After so many reads an accepted stream panics (a planted bug).
     reads_to_panic: Option<u32>,
     outside: Outside,
@@ -65,8 +64,8 @@ pub struct TurmoilNet {
 }
 
 impl TurmoilNet {
-    /// A network whose promises are noted down, in fair weather.
-    pub fn new(promises: Arc<Mutex<Promises>>, reads_to_panic: Option<u32>) -> Self {
+    /// A network without faults. `promises` is shown every frame that a node sends on a stream that it has dialled.
+    pub fn new(promises: Arc<dyn Tap>, reads_to_panic: Option<u32>) -> Self {
         Self { promises, reads_to_panic, outside: Outside::default(), streams: Arc::default() }
     }
 

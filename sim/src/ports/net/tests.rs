@@ -35,7 +35,8 @@ struct Two {
 
 fn net(outside: &Outside, node: u64) -> TurmoilNet {
     let outside = Outside { node, ..outside.clone() };
-    TurmoilNet::new(Arc::default(), None).within(outside)
+    TurmoilNet::new(Arc::new(Mutex::new(crate::check::promise::Promises::default())), None)
+        .within(outside)
 }
 
 fn two(seed: u64) -> Two {

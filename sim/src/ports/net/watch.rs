@@ -1,11 +1,9 @@
 //! Who sees the frames between nodes: `check::promise`, and whoever the world puts at the wire. Only whole frames are seen, in
 //! the order in which they were handed to the network, or by it to the process.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use steadfast_replication::transport::auth::Challenge;
-
-use crate::check::promise::Promises;
 
 /// Somebody at the wire.
 pub trait Tap: Send + Sync {
@@ -41,7 +39,7 @@ pub(super) struct Watch {
     node: u64,
     /// Who is at the other end. On a stream that was accepted its challenge tells.
     peer: Option<u64>,
-    promises: Option<Arc<Mutex<Promises>>>,
+    promises: Option<Arc<dyn Tap>>,
     tap: Option<Arc<dyn Tap>>,
     out: Pieces,
     come: Pieces,
@@ -52,7 +50,7 @@ impl Watch {
     pub(super) fn dialled(
         node: u64,
         host: &str,
-        promises: Arc<Mutex<Promises>>,
+        promises: Arc<dyn Tap>,
         tap: Option<Arc<dyn Tap>>,
     ) -> Self {
         let peer = host.strip_prefix('n').and_then(|id| id.parse().ok());
@@ -70,7 +68,7 @@ impl Watch {
         let Self { node, peer, promises, tap, out, .. } = self;
         out.add(bytes, |body| {
             if let Some(promises) = promises {
-                promises.lock().expect("no holder panics").sent(body);
+                promises.sent(*node, peer.unwrap_or(0), body);
             }
             if let Some(tap) = tap {
                 tap.sent(*node, peer.unwrap_or(0), body);
@@ -92,6 +90,8 @@ impl Watch {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
     use super::*;
     use steadfast_replication::transport::frame;
 
@@ -120,7 +120,8 @@ mod tests {
         for piece in [1, 3, 8, 100, bytes.len()] {
             let notes = Arc::new(Notes::default());
             let tap: Arc<dyn Tap> = Arc::<Notes>::clone(&notes);
-            let mut dialled = Watch::dialled(2, "n1", Arc::default(), Some(Arc::clone(&tap)));
+            let mut dialled =
+                Watch::dialled(2, "n1", Arc::new(Notes::default()), Some(Arc::clone(&tap)));
             let mut accepted = Watch::accepted(1, Some(tap)).expect("there is somebody to tell");
             bytes.chunks(piece).for_each(|bytes| dialled.wrote(bytes));
             bytes.chunks(piece).for_each(|bytes| accepted.read(bytes));

@@ -1,11 +1,25 @@
 //! What the clients did and saw: one operation a request, with its invocation and its return.
 
+pub mod value;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::value::{Argv, Value, code, readable_argv};
-use crate::model::fields;
+use value::{Argv, Value, code, readable_argv};
+
+/// The prefix of the keys that hold hashes whose fields expire.
+pub const HASH_PREFIX: &[u8] = b"hash:";
+
+/// A slow client reads this many bytes at a time.
+pub const SLOW_BYTES: usize = 512;
+/// The pause before each read of a slow client.
+pub const SLOWNESS: Duration = Duration::from_millis(5);
+
+/// How long a slow reader takes for so many bytes.
+pub fn reading_takes(bytes: usize) -> Duration {
+    SLOWNESS * bytes.div_ceil(SLOW_BYTES) as u32
+}
 
 /// One request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -189,7 +203,7 @@ impl Operation {
             _ => return None,
         };
         // To the model a hash is its fields.
-        let is_hash = matches!(keys, [key] if key.starts_with(fields::PREFIX));
+        let is_hash = matches!(keys, [key] if key.starts_with(HASH_PREFIX));
         let name: &[u8] = if is_hash { b"HLEN" } else { b"EXISTS" };
         Some(([&[name.to_vec()], keys].concat(), Value::Int(existing)))
     }

@@ -4,10 +4,129 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Kind, expiry, registers};
 use crate::base::draw::Draws;
 
-/// See the file's head.
+/// The commands of the register workload. GET and SET are twice as likely as the others.
+pub const REGISTER_COMMANDS: [&str; 27] = [
+    "GET",
+    "SET",
+    "GET",
+    "SET",
+    "SET NX",
+    "SET XX GET",
+    "GETSET",
+    "APPEND",
+    "STRLEN",
+    "DEL",
+    "MSET",
+    "MGET",
+    "DECR",
+    "DECRBY",
+    "GETDEL",
+    "SETNX",
+    "GETRANGE",
+    "SETRANGE",
+    "RENAME",
+    "RENAMENX",
+    "COPY",
+    "TYPE",
+    "MSETNX",
+    "UNLINK",
+    "TOUCH",
+    "MULTI",
+    "DISCARD",
+];
+
+/// The commands of the expiry workload.
+pub const EXPIRY_COMMANDS: [&str; 20] = [
+    "GET",
+    "SET PX",
+    "GET",
+    "SET PX",
+    "SET NX PX",
+    "SET KEEPTTL",
+    "PEXPIRE",
+    "PERSIST",
+    "PTTL",
+    "EXISTS",
+    "GETEX",
+    "SETEX",
+    "PSETEX",
+    "EXPIRE",
+    "PEXPIRE NX",
+    "PEXPIRE XX",
+    "PEXPIRE GT",
+    "PEXPIRE LT",
+    "TTL",
+    "PEXPIRETIME",
+];
+
+/// A kind of work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// Counters: `workload/counters.rs`.
+    Counters,
+    /// Single values, in pipelines: `workload/registers.rs`.
+    Registers,
+    /// Transfers with and without WATCH: `workload/transactions.rs`.
+    Transactions,
+    /// Keys that end: `workload/expiry.rs`.
+    Expiry,
+    /// redis-py's lock: `workload/locks.rs`.
+    Locks,
+    /// Lists that are appended to: `workload/appends.rs`.
+    Appends,
+    /// A rate limiter: `workload/limiter.rs`.
+    Limiter,
+    /// Keys that end while they are watched: `workload/expiry.rs`.
+    Watched,
+    /// Queues with clients that wait: `workload/queues.rs`.
+    Queues,
+    /// Scripts that write what they draw by chance: `workload/random.rs`.
+    Random,
+    /// A script that fills a database and flushes it: `workload/random.rs`.
+    Flushes,
+    /// Channels that are published to and listened to: `workload/messages.rs`.
+    Messages,
+    /// Copies of what was read, and when they are old: `workload/client_cache.rs`.
+    Copies,
+    /// Commands of all kinds: `workload/drawn.rs`.
+    Drawn,
+    /// Questions where the leader is: `workload/discovery.rs`.
+    Seekers,
+    /// Fencing tokens of locks: `workload/fences.rs`.
+    Fences,
+    /// Jobs in a stream, and a group that does them: `workload/jobs.rs`.
+    Jobs,
+    /// Fields of hashes that end: `workload/fields.rs`.
+    Fields,
+    /// Requests that need more memory than a node has: `workload/oversized.rs`.
+    Oversized,
+    /// A cache that is always full: `workload/cache.rs`.
+    Cache,
+    /// High databases, stream trimming and the settings that they depend on: `workload/settings.rs`.
+    Settings,
+}
+
+impl Kind {
+    /// All that plain seeds draw from. `Random` and `Flushes` are for scenarios: the model can't follow them, and most checks have
+    /// nothing to say of them; so are `Messages`, `Copies`, `Drawn`, `Fences`, `Jobs` and `Fields`, which scenarios of their own put
+    /// under all faults of the swarm.
+    pub const ALL: [Self; 9] = [
+        Self::Counters,
+        Self::Registers,
+        Self::Transactions,
+        Self::Expiry,
+        Self::Locks,
+        Self::Appends,
+        Self::Limiter,
+        Self::Watched,
+        Self::Queues,
+    ];
+}
+
+/// The workloads of a run and their parameters.
 #[allow(clippy::struct_excessive_bools)] // each is drawn on its own
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mix {
@@ -49,8 +168,8 @@ impl Mix {
     pub fn draw(draws: &mut Draws) -> Self {
         Self {
             kinds: some(draws, &Kind::ALL),
-            registers: some(draws, &registers::COMMANDS),
-            short: some(draws, &expiry::COMMANDS),
+            registers: some(draws, &REGISTER_COMMANDS),
+            short: some(draws, &EXPIRY_COMMANDS),
             kilobytes: draws.chance(30),
             parcels: draws.chance(10),
             big_percent: 0,
@@ -67,8 +186,8 @@ impl Mix {
     pub fn everything() -> Self {
         Self {
             kinds: Kind::ALL.to_vec(),
-            registers: registers::COMMANDS.to_vec(),
-            short: expiry::COMMANDS.to_vec(),
+            registers: REGISTER_COMMANDS.to_vec(),
+            short: EXPIRY_COMMANDS.to_vec(),
             kilobytes: false,
             parcels: false,
             big_percent: 0,
@@ -112,11 +231,11 @@ fn is_none(percent: &u64) -> bool {
 fn registers_named<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<&'static str>, D::Error> {
-    named(deserializer, &registers::COMMANDS)
+    named(deserializer, &REGISTER_COMMANDS)
 }
 
 fn short_named<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<&'static str>, D::Error> {
-    named(deserializer, &expiry::COMMANDS)
+    named(deserializer, &EXPIRY_COMMANDS)
 }
 
 /// Names that are in a list.

@@ -1,10 +1,5 @@
-//! Simulated clients: their connections, the replies that they read, and the history of their operations.
-//!
 //! A client of the simulation: a connection to one node, requests one at a time or as a pipeline, and a history of what became
 //! of each. It never retries a request whose outcome it does not know, and leaves a connection that has become doubtful.
-
-pub mod history;
-pub mod value;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -17,10 +12,12 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use history::{CUT_OFF, ConnectionId, Listening, Outcome, Request, SharedHistory};
-use value::{Extent, Parsed, Value, argv, encode_command, parse};
+use crate::history::value::{Extent, Parsed, Value, argv, encode_command, parse};
+use crate::history::{
+    CUT_OFF, ConnectionId, Listening, Outcome, Request, SLOW_BYTES, SLOWNESS, SharedHistory,
+};
 
-use crate::check::Violation;
+use crate::base::Violation;
 use crate::check::client_cache::Copies;
 use crate::check::observer::Evidence;
 use crate::ports::net::ClientStream;
@@ -28,15 +25,6 @@ use crate::trace::{SharedTrace, What, Who, note, readable};
 
 /// Longer than any request may wait in a node.
 const PATIENCE: Duration = Duration::from_secs(12);
-/// A slow reader takes as many bytes at a time, after such a pause.
-const SLOW_BYTES: usize = 512;
-const SLOWNESS: Duration = Duration::from_millis(5);
-
-/// How long a slow reader takes for so many bytes.
-pub fn reading_takes(bytes: usize) -> Duration {
-    SLOWNESS * bytes.div_ceil(SLOW_BYTES) as u32
-}
-
 /// What stands for a reply that is none. No node refuses anything with these words.
 pub const MALFORMED: &str = "MALFORMED reply";
 const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
