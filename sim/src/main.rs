@@ -13,7 +13,9 @@ use steadfast_sim::tool::replay::{self, Show};
 use steadfast_sim::tool::run::{self, Sweep};
 use steadfast_sim::tool::runs::{Runs, Seeds, scenario_named, scenarios_named};
 use steadfast_sim::tool::sweep::Setting;
-use steadfast_sim::tool::{Exit, diff, minimize, output, planted, range, replay_command};
+use steadfast_sim::tool::{
+    Exit, ToolError, diff, minimize, output, planted, range, replay_command,
+};
 use steadfast_sim::{outputln, view};
 
 /// A run allocates much and in one thread; mimalloc took a tenth off it. No run depends on where its memory lies, and how much of it a
@@ -120,7 +122,7 @@ struct RunsArgs {
 }
 
 impl RunsArgs {
-    fn runs(&self) -> Result<Runs, String> {
+    fn runs(&self) -> Result<Runs, ToolError> {
         let new = || Seeds::For(Duration::from_secs(self.seconds));
         let seeds =
             self.seeds.as_deref().map(|seeds| range(seeds).map(Seeds::Range)).transpose()?;
@@ -171,7 +173,7 @@ struct Which {
 }
 
 impl Which {
-    fn plan(&self) -> Result<Plan, String> {
+    fn plan(&self) -> Result<Plan, ToolError> {
         match (&self.plan, self.seed) {
             (Some(path), _) => replay::read(path),
             (None, seed) => Ok(scenario_named(&self.scenario)?.plan(seed.unwrap_or_default())),
@@ -221,8 +223,8 @@ fn main() -> ExitCode {
         Action::Diff { scenario, seeds, jobs } => scenario_named(&scenario)
             .and_then(|scenario| diff::twins(scenario, range(&seeds)?, jobs)),
     };
-    let exit = exit.unwrap_or_else(|text| {
-        output::error(&text);
+    let exit = exit.unwrap_or_else(|error| {
+        output::error(&error.to_string());
         Exit::Impossible
     });
     exit.into()
@@ -242,7 +244,7 @@ fn show(json: bool, trace: bool) -> Show {
     }
 }
 
-fn run_seeds(args: RunArgs) -> Result<Exit, String> {
+fn run_seeds(args: RunArgs) -> Result<Exit, ToolError> {
     if let Some(seed) = args.seed {
         let plan = scenario_named(&args.runs.scenario)?.plan(seed);
         return replay::replay(&plan, args.planted.as_deref(), show(args.json, args.trace));
@@ -258,23 +260,23 @@ fn run_seeds(args: RunArgs) -> Result<Exit, String> {
     })
 }
 
-fn draw(which: &Which, out: &Path) -> Result<Exit, String> {
+fn draw(which: &Which, out: &Path) -> Result<Exit, ToolError> {
     let (planted, plan) = (which.planted.as_deref(), which.plan()?);
     let (report, _) = replay::timed(&plan, planted)?;
     let file = which.plan.as_ref().map_or_else(|| "PLAN".into(), |path| path.display().to_string());
     let command = replay_command(&plan, planted).replace("PLAN", &file);
-    let cannot = |error: std::io::Error| format!("{}: {error}", out.display());
+    let cannot = ToolError::at(out);
     std::fs::write(out, view::page(&report, &command)).map_err(cannot)?;
     outputln!("{} shows {plan}", out.display());
     replay::print_violations(&report);
     Ok(replay::verdict(&report))
 }
 
-fn shrink(which: &Which, out: &Path, limit: Limit, jobs: usize) -> Result<Exit, String> {
+fn shrink(which: &Which, out: &Path, limit: Limit, jobs: usize) -> Result<Exit, ToolError> {
     let plan = which.plan()?;
     let setting = Setting { jobs, planted: which.planted.clone(), ..Setting::default() };
     let small = minimize::minimize(&plan, &setting, limit)?;
-    let cannot = |error: std::io::Error| format!("{}: {error}", out.display());
+    let cannot = ToolError::at(out);
     std::fs::write(out, small.plan.to_text()).map_err(cannot)?;
     let outcome = &small.outcome;
     outputln!(

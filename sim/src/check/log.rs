@@ -38,7 +38,9 @@ pub fn check_by(
                     executed.entry(request.connection()).or_default().push(request);
                 }
             }
-            Err(text) => return vec![Violation::new("one-log", text)],
+            Err(error) => {
+                return vec![Violation::new("one-log", format!("entry {index}: {error}"))];
+            }
         }
         if model.digest().is_some_and(|digest| digest != record.digest) {
             let text = format!("the state at entry {index} is not what the log makes of it");

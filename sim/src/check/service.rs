@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::base::Violation;
 use crate::history::value::Value;
-use crate::history::{CUT_OFF, Listening, Operation, Outcome, reading_takes};
-use crate::model::{fields, patience_ms};
+use crate::history::{CUT_OFF, HASH_PREFIX, Listening, Operation, Outcome, reading_takes};
+use crate::model::patience_ms;
 
 /// After the healing: elections, restarts, whatever has to be caught up.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
@@ -18,7 +18,7 @@ const SETTLED_AFTER: Duration = Duration::from_secs(5);
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
 /// How the keys begin that end by themselves.
-const ENDING: [&[u8]; 4] = [b"short:", b"watched:", b"lock", fields::PREFIX];
+const ENDING: [&[u8]; 4] = [b"short:", b"watched:", b"lock", HASH_PREFIX];
 /// What a read is told that has waited too long.
 const READ_NOTHING: &str = "nothing was read or changed";
 

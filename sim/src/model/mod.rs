@@ -149,15 +149,14 @@ impl Model {
         index: u64,
         payload: &[u8],
         revision: u64,
-    ) -> Result<Vec<Executed>, String> {
+    ) -> Result<Vec<Executed>, entry::EntryError> {
         let mut executed = Vec::new();
         self.position.0 = index;
         if let Some(reference) = &self.reference {
             self.digest = Some(reference.borrow_mut().apply(index, payload)?);
         }
         if !payload.is_empty() {
-            let wrong = |error: entry::EntryError| format!("entry {index}: {error}");
-            let (stamp, ops) = entry::decode_entry(payload).map_err(wrong)?;
+            let (stamp, ops) = entry::decode_entry(payload)?;
             self.stamp = self.stamp.max(stamp.time.0);
             if std::mem::replace(&mut self.wall_offset, stamp.wall_offset.0) != self.wall_offset {
                 self.wall_offsets.insert(index, self.wall_offset);
@@ -165,11 +164,11 @@ impl Model {
             self.end_keys();
             self.time_out(&mut executed);
             for op in ops {
-                match op.map_err(wrong)? {
+                match op? {
                     Op::Register { node, incarnation, .. } => {
                         self.register(node, incarnation, &mut executed);
                     }
-                    Op::Parcel(parcel) => self.parcel(&parcel, &mut executed).map_err(wrong)?,
+                    Op::Parcel(parcel) => self.parcel(&parcel, &mut executed)?,
                     Op::Retire { node, incarnation } => {
                         self.give_up(node, incarnation, &mut executed);
                     }

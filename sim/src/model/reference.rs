@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use steadfast_core::entry::EntryError;
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_server::replica::sandbox::LuaSurroundings;
 use steadfast_server::resp::{Protocol, encode};
@@ -37,10 +38,9 @@ impl fmt::Debug for Reference {
 
 impl Reference {
     /// Replays the next entry; answers the digest of the state after it.
-    pub(super) fn apply(&mut self, index: u64, payload: &[u8]) -> Result<u128, String> {
+    pub(super) fn apply(&mut self, index: u64, payload: &[u8]) -> Result<u128, EntryError> {
         self.replies.of_entry.clear();
-        let applied = self.machine.apply(index, payload, &mut self.surroundings, &mut self.replies);
-        applied.map_err(|error| format!("entry {index}: {error}"))?;
+        self.machine.apply(index, payload, &mut self.surroundings, &mut self.replies)?;
         Ok(self.machine.digest())
     }
 

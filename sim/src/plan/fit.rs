@@ -3,36 +3,69 @@
 
 use std::collections::BTreeSet;
 
-use super::{Class, Fault, Members, Plan, Planned, Target, When, Whom};
+use super::{Class, Fault, Members, Plan, Planned, Target, VERSION, When, Whom};
 use crate::trace::Message;
 
-/// Says what does not fit, and what would.
-pub(super) fn check(plan: &Plan) -> Result<(), String> {
+/// Why a text is not a valid plan.
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    /// The text has no lines.
+    #[error("the plan is empty")]
+    Empty,
+    /// The line with this number cannot be parsed.
+    #[error("line {0}: {1}")]
+    Line(usize, #[source] serde_json::Error),
+    /// The plan has this version, which is not [`VERSION`].
+    #[error(
+        "it is a plan of version {0}; this simulator follows version {VERSION}. Check out the commit that wrote it"
+    )]
+    Version(u32),
+    /// The plan has no nodes.
+    #[error("no node: `clocks` has one for each")]
+    NoNodes,
+    /// The plan names this node, but has only that many.
+    #[error("`abandoned` and `rotten` name node {0} of {1}")]
+    UnknownNode(u64, u64),
+    /// This many of that many nodes never recover, which leaves no majority.
+    #[error(
+        "`abandoned` and `rotten` name {0} of {1} nodes; a quorum must be left, or nothing can be demanded"
+    )]
+    NoMajority(usize, u64),
+    /// All nodes are spares.
+    #[error("`spares` leaves no node that forms a cluster")]
+    OnlySpares,
+    /// Two faults have the same number.
+    #[error("two faults have the same number, which selects their stream of random numbers")]
+    DuplicateFault,
+    /// The fault with this number cannot be injected, for that reason.
+    #[error("fault {0} ({1}): {2}")]
+    Fault(u32, Box<Fault>, String),
+}
+
+/// Checks that the parts of a plan fit together.
+pub(super) fn check(plan: &Plan) -> Result<(), PlanError> {
     let nodes = plan.nodes();
     if nodes == 0 {
-        return Err("no node: `clocks` has one for each".to_owned());
+        return Err(PlanError::NoNodes);
     }
     let lost: BTreeSet<u64> =
         plan.head.abandoned.iter().chain(&plan.head.rotten).copied().collect();
     if let Some(stranger) = lost.iter().find(|id| !is_node(**id, nodes)) {
-        return Err(format!("`abandoned` and `rotten` name node {stranger} of {nodes}"));
+        return Err(PlanError::UnknownNode(*stranger, nodes));
     }
     if lost.len() as u64 * 2 >= nodes && !lost.is_empty() {
-        return Err(format!(
-            "`abandoned` and `rotten` name {} of {nodes} nodes; a quorum must be left, or nothing can be demanded",
-            lost.len()
-        ));
+        return Err(PlanError::NoMajority(lost.len(), nodes));
     }
     if plan.head.spares >= nodes {
-        return Err("`spares` leaves no node that forms a cluster".to_owned());
+        return Err(PlanError::OnlySpares);
     }
     let numbers: BTreeSet<u32> = plan.faults.iter().map(|planned| planned.number).collect();
     if numbers.len() < plan.faults.len() {
-        return Err("two faults have one number; it names their stream of chance".to_owned());
+        return Err(PlanError::DuplicateFault);
     }
     let misfit = |planned: &Planned| {
-        let text = misfit(planned, plan)?;
-        Some(format!("fault {} ({}): {text}", planned.number, planned.fault))
+        let reason = misfit(planned, plan)?;
+        Some(PlanError::Fault(planned.number, Box::new(planned.fault.clone()), reason))
     };
     plan.faults.iter().find_map(misfit).map_or(Ok(()), Err)
 }
@@ -132,9 +165,9 @@ mod tests {
     fn misfit(change: impl FnOnce(&mut Plan)) -> Option<String> {
         let mut plan = scenario::named("calm").expect("there is one").plan(1);
         assert_eq!((plan.nodes(), plan.head.class), (3, Class::BoundedClocks));
-        assert_eq!(check(&plan), Ok(()));
+        check(&plan).expect("scenarios make valid plans");
         change(&mut plan);
-        check(&plan).err()
+        check(&plan).err().map(|error| error.to_string())
     }
 
     fn with(class: Class, when: When, fault: Fault) -> Option<String> {

@@ -17,6 +17,7 @@ mod mix;
 mod planted;
 
 pub use fault::{DiskError, Fault, Files, Members, Planned, Target, Trouble, Ways, When, Whom};
+pub use fit::PlanError;
 pub use mix::{EXPIRY_COMMANDS, Kind, Mix, REGISTER_COMMANDS};
 pub use planted::Planted;
 
@@ -166,20 +167,17 @@ impl Plan {
     ///
     /// # Errors
     /// Which line can't be read, and why; or what in the plan does not fit together.
-    pub fn from_text(text: &str) -> Result<Self, String> {
+    pub fn from_text(text: &str) -> Result<Self, PlanError> {
         let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
-        let (_, head) = lines.next().ok_or("the plan is empty")?;
-        let head: Head = serde_json::from_str(head).map_err(|error| format!("line 1: {error}"))?;
+        let (_, head) = lines.next().ok_or(PlanError::Empty)?;
+        let head: Head = serde_json::from_str(head).map_err(|error| PlanError::Line(1, error))?;
         if head.plan != VERSION {
-            return Err(format!(
-                "it is a plan of version {}; this simulator follows version {VERSION}. Check out the commit that wrote it",
-                head.plan
-            ));
+            return Err(PlanError::Version(head.plan));
         }
         let fault = |(at, line): (usize, &str)| {
-            serde_json::from_str(line).map_err(|error| format!("line {at}: {error}"))
+            serde_json::from_str(line).map_err(|error| PlanError::Line(at, error))
         };
-        let plan = Self { head, faults: lines.map(fault).collect::<Result<_, String>>()? };
+        let plan = Self { head, faults: lines.map(fault).collect::<Result<_, _>>()? };
         fit::check(&plan)?;
         Ok(plan)
     }
@@ -190,7 +188,7 @@ impl Plan {
     /// The file can't be read, or is no plan.
     pub fn read(path: &Path) -> io::Result<Self> {
         let text = std::fs::read_to_string(path)?;
-        Self::from_text(&text).map_err(|text| io::Error::new(io::ErrorKind::InvalidData, text))
+        Self::from_text(&text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 
     /// How many nodes there are.
@@ -274,13 +272,16 @@ mod tests {
     fn plans_are_text() {
         let plan = plan();
         let text = plan.to_text();
-        assert_eq!(Plan::from_text(&text).as_ref(), Ok(&plan));
+        assert_eq!(Plan::from_text(&text).expect("it is a plan"), plan);
         let shorter: Vec<&str> = text.lines().take(2).collect();
         let shorter = Plan::from_text(&shorter.join("\n")).expect("it is a plan");
         assert_eq!((shorter.head, shorter.faults.as_slice()), (plan.head, &plan.faults[..1]));
-        let error = Plan::from_text(&format!("{text}{{}}")).expect_err("that is no fault");
+        let error =
+            Plan::from_text(&format!("{text}{{}}")).expect_err("that is no fault").to_string();
         assert!(error.starts_with("line 4:"), "{error}");
-        let error = Plan::from_text(&text.replace("\"plan\":1", "\"plan\":0")).expect_err("old");
+        let error = Plan::from_text(&text.replace("\"plan\":1", "\"plan\":0"))
+            .expect_err("old")
+            .to_string();
         assert!(error.contains("version 0"), "{error}");
     }
 }

@@ -492,7 +492,7 @@ mod tests {
             let plans: Vec<Plan> = (0..40).map(|seed| scenario.plan(seed)).collect();
             for (seed, plan) in (0..).zip(&plans) {
                 assert_eq!(scenario.plan(seed), *plan, "{} {seed}", scenario.name);
-                assert_eq!(Plan::from_text(&plan.to_text()).as_ref(), Ok(plan));
+                assert_eq!(&Plan::from_text(&plan.to_text()).expect("it is a plan"), plan);
             }
             assert!(plans.windows(2).all(|pair| pair[0].to_text() != pair[1].to_text()));
         }

@@ -3,7 +3,7 @@
 
 use super::outcome::Outcome;
 use super::sweep::{Setting, events, one, sweep};
-use super::{Exit, progress::Progress};
+use super::{Exit, ToolError, progress::Progress};
 use crate::scenario::Scenario;
 
 /// Events shown before the first that differs.
@@ -19,7 +19,7 @@ pub fn twins(
     scenario: &Scenario,
     seeds: std::ops::Range<u64>,
     jobs: usize,
-) -> Result<Exit, String> {
+) -> Result<Exit, ToolError> {
     let mut progress = Progress::new("twins", Some(seeds.end - seeds.start));
     let (mut pairs, mut unequal) = (0, Vec::new());
     let setting = Setting { jobs, ..Setting::default() };

@@ -1,5 +1,6 @@
 //! Planted bugs that no check of a run can see: what only two runs of a plan show, and what only a whole sweep does.
 
+use super::ToolError;
 use super::diff;
 use super::outcome::{Found, Outcome};
 use super::run::Totals;
@@ -8,7 +9,7 @@ use crate::canary::{COVERAGE, Entry, TWINS};
 use crate::scenario::Scenario;
 
 /// The first seed whose two runs differ.
-pub(super) fn twins(entry: &Entry, scenario: &Scenario) -> Result<Option<Outcome>, String> {
+pub(super) fn twins(entry: &Entry, scenario: &Scenario) -> Result<Option<Outcome>, ToolError> {
     let planted = || Some(entry.name.to_owned());
     for seed in 0..entry.budget {
         let plan = scenario.plan(seed);
@@ -27,7 +28,7 @@ pub(super) fn coverage(
     entry: &Entry,
     scenario: &Scenario,
     jobs: usize,
-) -> Result<Option<Outcome>, String> {
+) -> Result<Option<Outcome>, ToolError> {
     let setting = Setting { jobs, planted: Some(entry.name.to_owned()), ..Setting::default() };
     let mut totals = Totals::default();
     let mut last = Outcome::default();

@@ -11,7 +11,7 @@ use super::outcome::Outcome;
 use super::progress::Progress;
 use super::runs::Runs;
 use super::sweep::{Setting, sweep};
-use super::{Exit, replay_command};
+use super::{Exit, ToolError, replay_command};
 use crate::scenario;
 
 /// Where outcomes come from.
@@ -107,7 +107,7 @@ impl Tally {
 ///
 /// # Errors
 /// Runs can't be started, or the file can't be read.
-pub fn marks(source: &Source) -> Result<Exit, String> {
+pub fn marks(source: &Source) -> Result<Exit, ToolError> {
     let mut tally = Tally::default();
     let failed = match source {
         Source::Runs(runs, jobs) => run_now(runs, *jobs, &mut tally)?,
@@ -121,7 +121,7 @@ pub fn marks(source: &Source) -> Result<Exit, String> {
 }
 
 /// Answers a line for each run that failed.
-fn run_now(runs: &Runs, jobs: usize, tally: &mut Tally) -> Result<Vec<String>, String> {
+fn run_now(runs: &Runs, jobs: usize, tally: &mut Tally) -> Result<Vec<String>, ToolError> {
     let (_, plans, patience) = runs.plans();
     let mut progress = Progress::new(&runs.name(), runs.count());
     let mut failed = Vec::new();
@@ -139,14 +139,14 @@ fn run_now(runs: &Runs, jobs: usize, tally: &mut Tally) -> Result<Vec<String>, S
     Ok(failed)
 }
 
-fn read(path: &Path, tally: &mut Tally) -> Result<Vec<String>, String> {
-    let cannot = |error: std::io::Error| format!("{}: {error}", path.display());
+fn read(path: &Path, tally: &mut Tally) -> Result<Vec<String>, ToolError> {
+    let cannot = ToolError::at(path);
     let file = std::io::BufReader::new(std::fs::File::open(path).map_err(cannot)?);
     let mut failed = Vec::new();
     for (at, line) in file.lines().enumerate() {
         let line = line.map_err(cannot)?;
         let outcome: Outcome = serde_json::from_str(&line)
-            .map_err(|error| format!("{}:{}: no outcome: {error}", path.display(), at + 1))?;
+            .map_err(|error| ToolError::Outcome(path.to_owned(), at + 1, error))?;
         tally.add(&outcome);
         if !outcome.is_clean() {
             failed.push(outcome.failure());

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::ToolError;
 use super::outcome::Outcome;
 use super::sweep::{Setting, sweep};
 use crate::plan::{Kind, Plan, Planned, When};
@@ -46,7 +47,7 @@ struct Search<'a> {
 /// # Errors
 /// It does not fail, or runs can't be started.
 #[allow(clippy::disallowed_methods)] // the person's own time, outside every simulation
-pub fn minimize(plan: &Plan, setting: &Setting, limit: Limit) -> Result<Minimized, String> {
+pub fn minimize(plan: &Plan, setting: &Setting, limit: Limit) -> Result<Minimized, ToolError> {
     let mut search = Search {
         setting,
         signature: String::new(),
@@ -58,8 +59,7 @@ pub fn minimize(plan: &Plan, setting: &Setting, limit: Limit) -> Result<Minimize
     };
     let first = search.first_of(vec![plan.clone()], |_| true)?.map(|(_, outcome)| outcome);
     let found = first.and_then(|outcome| Some((signature(&outcome)?, outcome)));
-    let (known_by, outcome) =
-        found.ok_or("all promises hold in this plan: there is nothing to minimize")?;
+    let (known_by, outcome) = found.ok_or(ToolError::NothingToMinimize)?;
     (search.signature, search.outcome) = (known_by, outcome);
     search.shrink()?;
     Ok(Minimized { plan: search.best, outcome: search.outcome, runs: search.runs })
@@ -75,7 +75,7 @@ fn signature(outcome: &Outcome) -> Option<String> {
 }
 
 impl Search<'_> {
-    fn shrink(&mut self) -> Result<(), String> {
+    fn shrink(&mut self) -> Result<(), ToolError> {
         loop {
             let before = self.best.clone();
             self.fewer_faults()?;
@@ -104,7 +104,7 @@ impl Search<'_> {
         &mut self,
         plans: Vec<Plan>,
         is_wanted: impl Fn(&Outcome) -> bool,
-    ) -> Result<Option<(Plan, Outcome)>, String> {
+    ) -> Result<Option<(Plan, Outcome)>, ToolError> {
         let mut found = None;
         let runs = &mut self.runs;
         let swept = sweep(plans, self.setting, |plan, outcome| {
@@ -119,7 +119,7 @@ impl Search<'_> {
     }
 
     /// Goes on with the first of these plans in which the same check finds something; answers whether there is one.
-    fn accept(&mut self, plans: Vec<Plan>) -> Result<bool, String> {
+    fn accept(&mut self, plans: Vec<Plan>) -> Result<bool, ToolError> {
         if self.is_at_limit() {
             return Ok(false);
         }
@@ -136,7 +136,7 @@ impl Search<'_> {
     }
 
     /// Takes parts of the faults away: halves, quarters, and so on down to single ones.
-    fn fewer_faults(&mut self) -> Result<(), String> {
+    fn fewer_faults(&mut self) -> Result<(), ToolError> {
         if !self.best.faults.is_empty() {
             let none = self.with_faults(Vec::new());
             self.accept(vec![none])?;
@@ -159,7 +159,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    fn fewer_kinds_of_work(&mut self) -> Result<(), String> {
+    fn fewer_kinds_of_work(&mut self) -> Result<(), ToolError> {
         loop {
             let kinds = &self.best.head.mix.kinds;
             if kinds.len() < 2 {
@@ -177,7 +177,7 @@ impl Search<'_> {
         }
     }
 
-    fn fewer_clients(&mut self) -> Result<(), String> {
+    fn fewer_clients(&mut self) -> Result<(), ToolError> {
         let fewer = (1..self.best.head.clients).map(|clients| {
             let mut plan = self.best.clone();
             plan.head.clients = clients;
@@ -187,7 +187,7 @@ impl Search<'_> {
         self.accept(plans).map(drop)
     }
 
-    fn shorter_faults(&mut self) -> Result<(), String> {
+    fn shorter_faults(&mut self) -> Result<(), ToolError> {
         for at in 0..self.best.faults.len() {
             let shorter = [8, 2].into_iter().filter_map(|part| {
                 let mut plan = self.best.clone();
@@ -202,7 +202,7 @@ impl Search<'_> {
     }
 
     /// Everything earlier, and healing soon after the last fault.
-    fn sooner(&mut self) -> Result<(), String> {
+    fn sooner(&mut self) -> Result<(), ToolError> {
         let sooner = [16, 8, 4, 2].into_iter().map(|part| {
             let mut plan = self.best.clone();
             plan.head.heal_ms = (plan.head.heal_ms / part).max(1000);
@@ -237,7 +237,7 @@ impl Search<'_> {
     }
 
     /// Clients stop after fewer steps: all of them, then each.
-    fn fewer_steps(&mut self) -> Result<(), String> {
+    fn fewer_steps(&mut self) -> Result<(), ToolError> {
         let clients = self.clients();
         let all = std::iter::once(clients.clone());
         let each = clients.iter().map(|client| vec![client.clone()]);
@@ -261,7 +261,7 @@ impl Search<'_> {
     }
 
     /// Leaves out blocks of each client's steps.
-    fn without_blocks(&mut self) -> Result<(), String> {
+    fn without_blocks(&mut self) -> Result<(), ToolError> {
         for client in self.clients() {
             let steps = self.steps_of(&client);
             let mut size = steps.div_ceil(2);

@@ -13,6 +13,7 @@ use crate::scenario;
 pub mod output;
 
 pub mod diff;
+mod error;
 mod gates;
 pub mod marks;
 pub mod minimize;
@@ -23,6 +24,8 @@ pub mod replay;
 pub mod run;
 pub mod runs;
 pub mod sweep;
+
+pub use error::ToolError;
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,20 +55,18 @@ impl From<Exit> for ExitCode {
 ///
 /// # Errors
 /// There is none of that name, or the build can't.
-pub fn planted_named(name: &str) -> Result<&'static Entry, String> {
+pub fn planted_named(name: &str) -> Result<&'static Entry, ToolError> {
     if !canary::are_possible() {
-        return Err("this build holds no planted bugs. Build the simulator with them: \
-                    cargo run --release --bin steadfast-sim --features canaries -- canary run --all"
-            .to_owned());
+        return Err(ToolError::BuiltWithoutBugs);
     }
-    canary::named(name).ok_or_else(|| format!("no planted bug is called {name}; see: canary list"))
+    canary::named(name).ok_or_else(|| ToolError::UnknownBug(name.to_owned()))
 }
 
 /// As `planted_named`, where one may be asked for or not.
 ///
 /// # Errors
 /// As there.
-pub fn planted_option(name: Option<&str>) -> Result<Option<Planted>, String> {
+pub fn planted_option(name: Option<&str>) -> Result<Option<Planted>, ToolError> {
     name.map(|name| planted_named(name).map(|entry| entry.planted)).transpose()
 }
 
@@ -73,14 +74,12 @@ pub fn planted_option(name: Option<&str>) -> Result<Option<Planted>, String> {
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn range(seeds: &str) -> Result<std::ops::Range<u64>, String> {
+pub fn range(seeds: &str) -> Result<std::ops::Range<u64>, ToolError> {
     let parts: Option<(u64, u64)> =
         seeds.split_once("..").and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     match parts {
-        None => Err(format!("--seeds {seeds}: a range looks like 0..1000")),
-        Some((from, to)) if from >= to => Err(format!(
-            "--seeds {seeds}: there is no seed in this range; the end is not part of it"
-        )),
+        None => Err(ToolError::MalformedRange(seeds.to_owned())),
+        Some((from, to)) if from >= to => Err(ToolError::EmptyRange(seeds.to_owned())),
         Some((from, to)) => Ok(from..to),
     }
 }

@@ -6,7 +6,7 @@ use super::gates;
 use super::outcome::Outcome;
 use super::runs::scenario_named;
 use super::sweep::{Setting, sweep};
-use super::{Exit, planted_named};
+use super::{Exit, ToolError, planted_named};
 use crate::canary::{self, Entry, Judge};
 
 /// What there is to be found.
@@ -34,7 +34,7 @@ struct Finding {
 ///
 /// # Errors
 /// It is not possible in this build, or runs can't be started.
-pub fn find(name: Option<&str>, jobs: usize) -> Result<Exit, String> {
+pub fn find(name: Option<&str>, jobs: usize) -> Result<Exit, ToolError> {
     let entries = match name {
         Some(name) => vec![planted_named(name)?],
         None => canary::ALL.iter().map(|any| planted_named(any.name)).collect::<Result<_, _>>()?,
@@ -113,7 +113,7 @@ impl Finders {
     }
 }
 
-fn search(entry: &Entry, jobs: usize) -> Result<Option<Finding>, String> {
+fn search(entry: &Entry, jobs: usize) -> Result<Option<Finding>, ToolError> {
     let scenario = scenario_named(entry.scenario)?;
     let finding = |outcome: Outcome| Finding { check: entry.found_by.join(", "), outcome };
     match entry.found_by {

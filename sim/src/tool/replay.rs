@@ -6,7 +6,7 @@ use std::process::exit;
 use std::time::Duration;
 
 use super::outcome::{Outcome, TIMEOUT};
-use super::{Exit, planted_option};
+use super::{Exit, ToolError, planted_option};
 use crate::plan::Plan;
 use crate::world::{Report, simulate};
 
@@ -28,21 +28,21 @@ pub enum Show {
 ///
 /// # Errors
 /// It can't be read, or is no plan.
-pub fn read(path: &Path) -> Result<Plan, String> {
-    let cannot = |error: io::Error| format!("{}: {error}", path.display());
+pub fn read(path: &Path) -> Result<Plan, ToolError> {
+    let cannot = ToolError::at(path);
     if path != Path::new("-") {
         return Plan::read(path).map_err(cannot);
     }
     let mut text = String::new();
     io::stdin().read_to_string(&mut text).map_err(cannot)?;
-    Plan::from_text(&text)
+    Ok(Plan::from_text(&text)?)
 }
 
 /// Runs it.
 ///
 /// # Errors
 /// The planted bug is not possible.
-pub fn replay(plan: &Plan, planted: Option<&str>, show: Show) -> Result<Exit, String> {
+pub fn replay(plan: &Plan, planted: Option<&str>, show: Show) -> Result<Exit, ToolError> {
     let (report, wall) = timed(plan, planted)?;
     if show == Show::Json {
         let outcome = Outcome::of(&report, wall);
@@ -89,7 +89,7 @@ pub fn verdict(report: &Report) -> Exit {
 /// # Errors
 /// The planted bug is not possible.
 #[allow(clippy::disallowed_methods)] // real time, outside the simulation
-pub fn timed(plan: &Plan, planted: Option<&str>) -> Result<(Report, Duration), String> {
+pub fn timed(plan: &Plan, planted: Option<&str>) -> Result<(Report, Duration), ToolError> {
     let planted = planted_option(planted)?;
     let (scenario, seed) = (plan.head.scenario.clone(), plan.head.seed);
     std::thread::spawn(move || {

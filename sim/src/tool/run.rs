@@ -7,7 +7,7 @@ use super::outcome::Outcome;
 use super::progress::Progress;
 use super::runs::Runs;
 use super::sweep::{Setting, sweep};
-use super::{Exit, planted_option, replay_command};
+use super::{Exit, ToolError, planted_option, replay_command};
 use crate::base::fault_counts::Happened;
 use crate::plan::Plan;
 
@@ -33,7 +33,7 @@ pub struct Sweep {
 ///
 /// # Errors
 /// The planted bug is not possible, runs can't be started, or plans can't be written.
-pub fn run(wanted: &Sweep) -> Result<Exit, String> {
+pub fn run(wanted: &Sweep) -> Result<Exit, ToolError> {
     planted_option(wanted.setting.planted.as_deref())?;
     let (first, plans, patience) = wanted.runs.plans();
     let mut progress = Progress::new(&wanted.runs.name(), wanted.runs.count());
@@ -115,8 +115,8 @@ impl Totals {
         }
     }
 
-    fn keep_plans(&self, folder: &std::path::Path) -> Result<(), String> {
-        let cannot = |error: std::io::Error| format!("{}: {error}", folder.display());
+    fn keep_plans(&self, folder: &std::path::Path) -> Result<(), ToolError> {
+        let cannot = ToolError::at(folder);
         std::fs::create_dir_all(folder).map_err(cannot)?;
         for (plan, outcome) in &self.failed {
             let name = format!("{}-{}.plan", outcome.scenario, outcome.seed);

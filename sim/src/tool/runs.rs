@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use super::ToolError;
 use crate::plan::Plan;
 use crate::scenario::{self, Scenario};
 
@@ -67,18 +68,15 @@ fn new_seeds() -> std::ops::Range<u64> {
 ///
 /// # Errors
 /// There is none.
-pub fn scenario_named(name: &str) -> Result<&'static Scenario, String> {
-    let names =
-        || scenario::ALL.iter().map(|scenario| scenario.name).collect::<Vec<_>>().join(", ");
-    scenario::named(name)
-        .ok_or_else(|| format!("no scenario is called {name}; there are: {}", names()))
+pub fn scenario_named(name: &str) -> Result<&'static Scenario, ToolError> {
+    scenario::named(name).ok_or_else(|| ToolError::UnknownScenario(name.to_owned()))
 }
 
 /// The scenarios of these names, with commas between them; `designed` stands for all that are made for one thing.
 ///
 /// # Errors
 /// There is none of one of the names.
-pub fn scenarios_named(names: &str) -> Result<Vec<&'static Scenario>, String> {
+pub fn scenarios_named(names: &str) -> Result<Vec<&'static Scenario>, ToolError> {
     let mut scenarios = Vec::new();
     for name in names.split(',') {
         if name == DESIGNED {
@@ -97,12 +95,12 @@ mod tests {
     /// Names, a list of names, and the word for most of them; each seed of each scenario has its plan.
     #[test]
     fn scenarios_are_chosen_by_name() {
-        let chosen = |names| scenarios_named(names).map(|all| all.len());
-        assert_eq!(chosen("swarm"), Ok(1));
-        assert_eq!(chosen("swarm,calm"), Ok(2));
-        assert_eq!(chosen("designed"), Ok(scenario::ALL.len() - 2));
-        assert_eq!(chosen("calm,designed,swarm"), Ok(scenario::ALL.len()));
-        assert!(chosen("swarm,").is_err() && chosen("nothing").is_err());
+        let chosen = |names| scenarios_named(names).map(|all| all.len()).ok();
+        assert_eq!(chosen("swarm"), Some(1));
+        assert_eq!(chosen("swarm,calm"), Some(2));
+        assert_eq!(chosen("designed"), Some(scenario::ALL.len() - 2));
+        assert_eq!(chosen("calm,designed,swarm"), Some(scenario::ALL.len()));
+        assert!(chosen("swarm,").is_none() && chosen("nothing").is_none());
         let scenarios = scenarios_named("swarm,calm").expect("both are there");
         let runs = Runs { scenarios, seeds: Seeds::Range(3..5) };
         let (first, plans, patience) = runs.plans();

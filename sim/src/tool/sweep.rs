@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::process::{Child, Command, Stdio};
 
+use super::ToolError;
 use crate::plan::Plan;
 
 use super::outcome::{CRASHED, Outcome};
@@ -28,12 +29,8 @@ pub fn sweep(
     plans: impl IntoIterator<Item = Plan>,
     setting: &Setting,
     each: impl FnMut(&Plan, Outcome) -> bool,
-) -> Result<(), String> {
-    run_all(plans, setting, each).map_err(|error| cannot_start(&error))
-}
-
-fn cannot_start(error: &io::Error) -> String {
-    format!("a run can't be started: {error}")
+) -> Result<(), ToolError> {
+    run_all(plans, setting, each).map_err(ToolError::Start)
 }
 
 fn run_all(
@@ -64,18 +61,18 @@ fn run_all(
 ///
 /// # Errors
 /// As `sweep`.
-pub fn one(plan: &Plan, setting: &Setting) -> Result<Outcome, String> {
+pub fn one(plan: &Plan, setting: &Setting) -> Result<Outcome, ToolError> {
     let run = || wait(plan, start(plan, setting, true)?);
-    run().map_err(|error| cannot_start(&error))
+    run().map_err(ToolError::Start)
 }
 
 /// All that the run of a plan prints: its events and its verdict.
 ///
 /// # Errors
 /// As `sweep`.
-pub fn events(plan: &Plan, setting: &Setting) -> Result<String, String> {
+pub fn events(plan: &Plan, setting: &Setting) -> Result<String, ToolError> {
     let run = || start(plan, setting, false)?.wait_with_output();
-    let ended = run().map_err(|error| cannot_start(&error))?;
+    let ended = run().map_err(ToolError::Start)?;
     Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
 }
 

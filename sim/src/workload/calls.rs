@@ -87,7 +87,7 @@ impl Attendant {
                             silent.push(node);
                         }
                     }
-                    let found = found.into_iter().map(|text| Violation::new("service", text));
+
                     let mut shared = self.shared.borrow_mut();
                     shared.violations.extend(found);
                     shared.silent = Some(silent);
@@ -109,7 +109,7 @@ impl Attendant {
     }
 
     /// A node takes a write and answers a read.
-    async fn is_served(&mut self, node: u64) -> Result<(), String> {
+    async fn is_served(&mut self, node: u64) -> Result<(), Violation> {
         self.client.move_to(node);
         let until = now() + SERVES_WITHIN;
         for words in [argv([b"SET", KEY, node.to_string().as_bytes()]), argv([b"GET", KEY])] {
@@ -121,8 +121,11 @@ impl Attendant {
                 }
                 if now() > until {
                     let (request, outcome) = (request.readable(), outcome.readable());
-                    return Err(format!(
-                        "all is at rest, and n{node} does not serve {request} within {SERVES_WITHIN:?}: {outcome}"
+                    return Err(Violation::new(
+                        "service",
+                        format!(
+                            "all is at rest, and n{node} does not serve {request} within {SERVES_WITHIN:?}: {outcome}"
+                        ),
                     ));
                 }
                 sleep(PAUSE).await;

@@ -11,6 +11,7 @@ use steadfast_core::base::coverage;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use turmoil::Sim;
 
+use crate::base::Violation;
 use crate::base::draw::Draws;
 use crate::base::fault_counts::{self, Happened};
 use crate::base::heap;
@@ -20,8 +21,8 @@ use crate::check::observer::{Evidence, LogRecord};
 use crate::check::promise::Promises;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
-    Opinions, Violation, directions, divergence, final_state, log, memory, messages, quiet,
-    refusals, room, service, silence,
+    Opinions, directions, divergence, final_state, log, memory, messages, quiet, refusals, room,
+    service, silence,
 };
 use crate::client::Notebook;
 use crate::history::{Operation, SharedHistory};

@@ -4,6 +4,7 @@ use super::window::WINDOW_BYTES;
 use super::*;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Mutex;
 use std::time::Duration;
 use steadfast_replication::transport::auth::Challenge;
 use steadfast_replication::transport::frame;
