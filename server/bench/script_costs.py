@@ -18,7 +18,7 @@ RATIO_MAX = 20
 ENTRIES = 100_000
 FILL_TIMEOUT_SECONDS = 300
 AMPLE_INSTRUCTIONS = 10_000_000_000
-# The rate of `os.clock`; see core/src/script/mod.rs.
+# The rate of `os.clock`; see core/src/base/cost.rs.
 INSTRUCTIONS_PER_SECOND = 200_000_000
 OUT_OF_INSTRUCTIONS = "budget of instructions"
 # How much of the available memory a script holds while it creates garbage.

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use steadfast_core::base::cost::INSTRUCTIONS_PER_SECOND;
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::script::{Called, INSTRUCTIONS_PER_SECOND, ScriptFailure, ScriptHost};
+use steadfast_core::script::{Called, ScriptFailure, ScriptHost};
 
 use crate::arguments::quoted;
 use crate::context::Context;

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use steadfast_core::base::budget::{ALLOCATION_BYTES, REPLY_BYTES};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_double;
 use steadfast_core::base::reply::Reply;
@@ -14,11 +15,6 @@ use crate::vm::{Lua, Str, Table, Value};
 const DEPTH_MAX: usize = 128;
 /// The cost of printing a double when the reply is encoded.
 const DOUBLE_INSTRUCTIONS: u64 = 100;
-/// Bytes that the allocator adds to a string or an array of a reply.
-const ALLOCATION_BYTES: usize = 24;
-/// Bytes that an element of a reply takes, apart from its contents.
-const ELEMENT_BYTES: usize = 32;
-const _: () = assert!(size_of::<Reply<'_>>() <= ELEMENT_BYTES);
 
 /// Converts the reply of a command. The reply's memory is charged until it has been converted.
 pub(crate) fn to_lua<'a>(lua: Lua<'a>, reply: Reply<'static>) -> Value<'a> {
@@ -160,7 +156,7 @@ impl<'a> ToReply<'a> {
         convert: impl FnMut(I::Item) -> T,
     ) -> Vec<T> {
         let count = items().count();
-        self.lua.meter().allocate(count * replies * ELEMENT_BYTES + ALLOCATION_BYTES);
+        self.lua.meter().allocate(count * replies * REPLY_BYTES + ALLOCATION_BYTES);
         let mut converted = Vec::with_capacity(count);
         converted.extend(items().map(convert));
         converted

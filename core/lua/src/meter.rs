@@ -5,8 +5,9 @@
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use steadfast_core::base::cost::BYTES_PER_INSTRUCTION;
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::script::{BYTES_PER_INSTRUCTION, ScriptHost};
+use steadfast_core::script::ScriptHost;
 
 /// The cost of converting one value between Lua and another format, in instructions.
 pub(crate) const VALUE_INSTRUCTIONS: u64 = 6;

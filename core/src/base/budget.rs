@@ -14,9 +14,9 @@ use super::error::{ReplyError, Result};
 use super::reply::Reply;
 
 /// Bytes that one element of a reply takes, without its contents.
-pub(crate) const REPLY_BYTES: usize = 32;
+pub const REPLY_BYTES: usize = 32;
 /// Bytes that the allocator adds to an allocation.
-pub(crate) const ALLOCATION_BYTES: usize = 24;
+pub const ALLOCATION_BYTES: usize = 24;
 /// Bytes that a collection needs for an element, beside the element's own.
 pub(crate) const ELEMENT_BYTES: usize = 16;
 

@@ -3,7 +3,7 @@
 //! same on all replicas. So what one replica does and another doesn't is not in it (snapshots, memory that is given back), nor whether a
 //! database that has no keys has its slots already.
 //!
-//! The same count limits commands with nested loops ([`check_excess`]) and transactions (`transaction_budget`), and tells a node how long
+//! The same count limits commands with nested loops (`check_excess`) and transactions (`transaction_budget`), and tells a node how long
 //! its log would take to replay. The unit is the time to read one byte.
 
 use core::cell::Cell;
@@ -11,7 +11,11 @@ use core::cell::Cell;
 use super::error::{ReplyError, Result};
 use super::glob;
 use super::number::Extended;
-use crate::script::{BYTES_PER_INSTRUCTION, INSTRUCTIONS_PER_SECOND};
+
+/// The unit of all work is the instruction. It stands for about 5 ns, whether of the interpreter or of a command.
+pub const INSTRUCTIONS_PER_SECOND: u64 = 200_000_000;
+/// Bytes that a command reads or writes for the price of an instruction.
+pub const BYTES_PER_INSTRUCTION: u64 = 16;
 
 /// What it costs to look at one of a collection's entries, or at a key, in bytes: it may stand anywhere in memory.
 const ENTRY_BYTES: u64 = 8 * BYTES_PER_INSTRUCTION;

@@ -3,7 +3,7 @@
 
 use crate::types::value::NEVER;
 
-/// An instant of *log time* in milliseconds (see ARCHITECTURE.md, "Log clock"). It is Unix time only while the [`WallOffset`] is 0, so
+/// An instant of *log time* in milliseconds (see ARCHITECTURE.md). It is Unix time only while the [`WallOffset`] is 0, so
 /// convert it before a client or a file sees it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash)]
 pub struct UnixMillis(pub u64);

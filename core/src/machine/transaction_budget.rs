@@ -9,11 +9,11 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::admission::Aborted;
+use crate::base::cost::BYTES_PER_INSTRUCTION;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::commands::{keys_of, resolve};
 use crate::entry::{Call, Transaction};
-use crate::script::BYTES_PER_INSTRUCTION;
 use crate::state::Keyspace;
 use crate::state::settings::Settings;
 

@@ -4,39 +4,11 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use crate::base::number::{int_bytes, parse_int, signed};
+use crate::types::listpack_size::{HEADER_BYTES, entry_bytes, size_bytes};
 
-const HEADER_BYTES: usize = 6;
 const END: u8 = 0xFF;
 /// Stands for a count that has no room.
 const COUNT_UNKNOWN: u16 = u16::MAX;
-
-/// The size of a listpack without entries.
-pub(crate) const EMPTY_BYTES: usize = HEADER_BYTES + 1;
-
-/// The bytes that [`Writer::put`] adds for a string.
-pub(crate) fn entry_bytes(string: &[u8]) -> usize {
-    if let Some(number) = parse_int(string) {
-        return int_entry_bytes(number);
-    }
-    let prefix = match string.len() {
-        0..64 => 1,
-        64..4096 => 2,
-        _ => 5,
-    };
-    prefix + string.len() + size_bytes(prefix + string.len()) as usize
-}
-
-/// The bytes that [`Writer::put`] adds for an integer.
-pub(crate) const fn int_entry_bytes(number: i64) -> usize {
-    match number {
-        0..=127 => 2,
-        -4096..=4095 => 3,
-        -0x8000..=0x7FFF => 4,
-        -0x80_0000..=0x7F_FFFF => 5,
-        -0x8000_0000..=0x7FFF_FFFF => 6,
-        _ => 10,
-    }
-}
 
 /// One that is being written.
 pub(super) struct Writer {
@@ -66,6 +38,11 @@ impl Writer {
         }
         let size = self.bytes.len() - start;
         put_size(&mut self.bytes, size);
+        debug_assert_eq!(
+            self.bytes.len() - start,
+            entry_bytes(word),
+            "streams predict the size of an entry"
+        );
         self.count += 1;
     }
 
@@ -106,17 +83,6 @@ impl Writer {
         self.bytes[..4].copy_from_slice(&length);
         self.bytes[4..HEADER_BYTES].copy_from_slice(&count.to_le_bytes());
         self.bytes
-    }
-}
-
-/// How many bytes the size of an entry takes behind it. The limits are Redis's, one below what would fit.
-const fn size_bytes(size: usize) -> u32 {
-    match size {
-        0..=127 => 1,
-        128..16_383 => 2,
-        16_383..2_097_151 => 3,
-        2_097_151..268_435_455 => 4,
-        _ => 5,
     }
 }
 

@@ -1,13 +1,16 @@
-//! One value as Redis's RDB files have it, which is what DUMP answers and RESTORE takes: a type, the value, the version of the format and a
-//! checksum.
+//! Single values in Redis's RDB encoding, as DUMP returns and RESTORE accepts them: a type, the value, a format version and a checksum.
+//! Whole RDB files are the server's job (`server/src/redis_format`).
 //!
-//! What is read was made by anybody: nothing is taken on trust, and no memory is reserved for what is only announced. Written is what Redis
-//! 7.0 reads; read is what Redis up to 7.4 writes for the types that there are here, and what older ones did.
+//! * `read` accepts what Redis up to 7.4 writes. Its input is untrusted: it must never panic, and it allocates nothing for a length that
+//!   is only announced.
+//! * `write` produces what Redis 7.0 reads, except for hashes with field deadlines, which need 7.4. `parts` and `deferred` write a large
+//!   value in pieces.
+//! * `stream`, `listpack`, `ziplist`, `lzf` and `crc64` implement the nested encodings, and `libraries` the payload of FUNCTION DUMP.
 
 mod crc64;
 mod deferred;
 pub(crate) mod libraries;
-pub(crate) mod listpack;
+mod listpack;
 mod lzf;
 pub(crate) mod parts;
 mod read;

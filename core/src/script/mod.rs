@@ -18,11 +18,6 @@ use crate::base::error::ReplyError;
 use crate::base::quoting::words;
 use crate::base::reply::Reply;
 
-/// The unit of all work is the instruction. It stands for about 5 ns, whether of the interpreter or of a command.
-pub const INSTRUCTIONS_PER_SECOND: u64 = 200_000_000;
-/// Bytes that a command reads or writes for the price of an instruction.
-pub const BYTES_PER_INSTRUCTION: u64 = 16;
-
 /// Why a script did not end by itself.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ScriptFailure {

@@ -19,6 +19,7 @@ pub(crate) mod hyperloglog;
 mod intset;
 pub(crate) mod lcs;
 mod list;
+pub(crate) mod listpack_size;
 mod packed;
 mod set;
 mod set_ops;

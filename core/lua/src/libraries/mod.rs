@@ -8,7 +8,7 @@ mod math;
 pub(crate) mod redis;
 mod structs;
 
-use steadfast_core::script::INSTRUCTIONS_PER_SECOND;
+use steadfast_core::base::cost::INSTRUCTIONS_PER_SECOND;
 
 use crate::arguments::{Result, one};
 use crate::vm::{Arguments, Lua, Results, Table, Value};

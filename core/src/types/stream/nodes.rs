@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::id::{Id, ordered, put_ordered};
 use super::{Ledger, Stream};
-use crate::rdb::listpack::{EMPTY_BYTES, entry_bytes, int_entry_bytes};
+use crate::types::listpack_size::{EMPTY_BYTES, entry_bytes, int_entry_bytes};
 
 /// Redis's limit on the bytes of a node, whatever is configured.
 const BYTES_MAX: u64 = 1 << 30;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use steadfast_core::script::INSTRUCTIONS_PER_SECOND;
+use steadfast_core::base::cost::INSTRUCTIONS_PER_SECOND;
 use steadfast_replication::api::Intake;
 use steadfast_replication::ports::Clock;
 
