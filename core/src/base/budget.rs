@@ -97,6 +97,14 @@ impl Budget {
     /// A reservation has failed, or `held` is over the limit.
     #[inline]
     pub(crate) fn leave(&self, enclosing: Enclosing, held: u64) -> Result<()> {
+        debug_assert!(
+            self.reserved.get() >= enclosing.0,
+            "a command releases only its own reservations"
+        );
+        debug_assert!(
+            self.limit.get() <= self.shared_limit.get(),
+            "a replica can only lower the shared limit"
+        );
         if self.is_exceeded() {
             return Err(Self::EXCEEDED);
         }
@@ -114,7 +122,8 @@ impl Budget {
     /// Releases bytes that the running command has reserved.
     pub(crate) fn release(&self, bytes: usize) {
         self.peak.set(self.peak());
-        self.reserved.set(self.reserved.get() - bytes as u64);
+        let reserved = self.reserved.get().checked_sub(bytes as u64);
+        self.reserved.set(reserved.expect("only reserved bytes are released"));
     }
 
     /// Reserves `bytes` until the command ends, and returns whether they fit.

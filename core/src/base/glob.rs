@@ -187,7 +187,7 @@ fn class(pattern: &[u8], byte: u8) -> (bool, usize) {
     let mut at = usize::from(negated);
     let mut found = false;
     loop {
-        match pattern.get(at..).unwrap_or_default() {
+        match &pattern[at..] {
             [] => break,
             [b'\\', escaped, ..] => {
                 found |= *escaped == byte;

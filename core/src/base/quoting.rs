@@ -27,8 +27,7 @@ pub fn split(line: &[u8], out: &mut Vec<u8>, words: &mut Vec<Range<usize>>) -> O
 pub fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (mut text, mut places) = (Vec::new(), Vec::new());
     split(line, &mut text, &mut places)?;
-    let word = |place: Range<usize>| text.get(place).unwrap_or_default().to_vec();
-    Some(places.into_iter().map(word).collect())
+    Some(places.into_iter().map(|place| text[place].to_vec()).collect())
 }
 
 /// A word in double quotes, with escapes for what is no printable ASCII.
@@ -80,7 +79,8 @@ fn double_quoted<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> 
             [b'\\', b'x', high, low, tail @ ..]
                 if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
             {
-                let digit = |hex: u8| char::from(hex).to_digit(16).unwrap_or(0) as u8;
+                let digit =
+                    |hex: u8| char::from(hex).to_digit(16).expect("the guard checked it") as u8;
                 out.push(digit(*high) * 16 + digit(*low));
                 tail
             }

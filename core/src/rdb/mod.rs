@@ -159,7 +159,7 @@ fn body(payload: &[u8]) -> Result<&[u8], Refusal> {
     let footer = payload.len().checked_sub(FOOTER_BYTES).ok_or(Refusal::Footer)?;
     let (body, footer) = payload.split_at(footer);
     let (version, sum) = footer.split_first_chunk().ok_or(Refusal::Footer)?;
-    let summed = payload.get(..body.len() + version.len()).unwrap_or_default();
+    let summed = &payload[..body.len() + version.len()];
     if u16::from_le_bytes(*version) > VERSION_READ_MAX || crc64(0, summed).to_le_bytes() != *sum {
         return Err(Refusal::Footer);
     }
@@ -345,6 +345,24 @@ mod tests {
         let numbers = b"\x1F\0\0\0\x1B\0\0\0\x05\0\0\xC0\xFF\xFF\x04\xD0\0\0\x01\0\x06\xF0\0\0\x80\x05\xFE\x80\x03\xF1\xFF";
         let zl = [&[10, numbers.len() as u8], &numbers[..]].concat();
         assert_eq!(restored(&zl), Ok(words(&[b"-1", b"65536", b"-8388608", b"-128", b"0"])));
+    }
+
+    #[test]
+    fn a_negative_field_count_is_refused_even_in_a_deleted_entry() {
+        let restores = |fields: &str| {
+            let mut packed = listpack::Writer::new();
+            // One deleted entry with fields of its own.
+            for word in ["0", "1", "0", "0", "1", "0", "0", fields, "4"] {
+                packed.put(word.as_bytes());
+            }
+            let mut body = Vec::from([kind::STREAM_LISTPACKS, 1]);
+            write::put_bytes(&mut body, &[0; 16]);
+            write::put_bytes(&mut body, &packed.finish());
+            body.extend([0; 4]); // the length, the last ID and the number of groups
+            finish(&mut body, VERSION_WRITTEN);
+            restore(&body).is_ok()
+        };
+        assert!(restores("0") && !restores("-1"));
     }
 
     /// Names that stand once in a listpack do not come to be many, however many entries refer to them.

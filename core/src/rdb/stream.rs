@@ -208,10 +208,8 @@ fn add_packed(
         let id = Id { ms: first.ms.wrapping_add(ms), seq: first.seq.wrapping_add(seq) };
         let mut words: Vec<Word<'_>> = Vec::new();
         if flags & HAS_SAME_FIELDS == 0 {
-            let fields = number(word()?)?;
-            budget
-                .admits_briefly(usize::try_from(fields).unwrap_or(0).min(bytes.len()) * FIELD_BYTES)
-                .then_some(())?;
+            let fields = usize::try_from(number(word()?)?).ok()?;
+            budget.admits_briefly(fields.min(bytes.len()) * FIELD_BYTES).then_some(())?;
             for _ in 0..fields.checked_mul(2)? {
                 words.push(word()?);
             }

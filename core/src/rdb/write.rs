@@ -24,7 +24,7 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now) {
         Value::Stream(stream) => put_stream(out, stream, now.wall_offset),
         Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => {
             out.push(kind::STRING);
-            put_string(out, value.as_string().unwrap_or_default());
+            put_string(out, value.as_string().expect("these variants are strings"));
         }
     }
 }
@@ -82,7 +82,7 @@ fn put_hash(out: &mut Vec<u8>, hash: &Hash, now: Now) {
 
 fn put_set(out: &mut Vec<u8>, set: &Set) {
     if let SetRef::Ints(ints) = set.as_ref() {
-        let (width, numbers) = ints.bytes().split_first().unwrap_or((&2, &[]));
+        let (width, numbers) = ints.bytes().split_first().expect("an intset begins with its width");
         let mut text = u32::from(*width).to_le_bytes().to_vec();
         text.extend_from_slice(&(ints.len() as u32).to_le_bytes());
         text.extend_from_slice(numbers);

@@ -10,7 +10,7 @@ pub(crate) fn is_set(bytes: &[u8], at: u64) -> bool {
 
 /// The whole bytes between two bits, and how many bits of the bytes at both sides are no part of them.
 fn parts(bytes: &[u8], start: u64, end: u64) -> (&[u8], u8, u8) {
-    let part = bytes.get((start / 8) as usize..end.div_ceil(8) as usize).unwrap_or_default();
+    let part = &bytes[(start / 8) as usize..end.div_ceil(8) as usize];
     let before = 0xFF >> (start % 8);
     let behind = (0xFF_u16 << ((8 - end % 8) % 8)) as u8;
     (part, before, behind)

@@ -256,7 +256,9 @@ impl Hash {
                     Some(at) => packed.splice(2 * at + 1, 1, [value]),
                     None => packed.splice(usize::MAX, 0, [field, value]),
                 }
-                if packed.len() > 2 * FIELDS_MAX {
+                let entries = packed.len();
+                assert!(entries.is_multiple_of(2), "every field has a value");
+                if entries > 2 * FIELDS_MAX {
                     self.enlarge();
                 }
                 at.is_none()

@@ -33,7 +33,7 @@ fn time_and_rest(bytes: &[u8]) -> Option<(u64, &[u8])> {
 
 /// What stands behind a field in `ends`, as a time.
 fn deadline_of(end: Option<&[u8]>) -> u64 {
-    end.and_then(time_and_rest).map_or(NEVER, |(at, _)| at)
+    end.map_or(NEVER, |end| time_and_rest(end).expect("a deadline has 8 bytes").0)
 }
 
 fn due_entry(at: u64, field: &[u8]) -> Vec<u8> {
@@ -201,12 +201,16 @@ impl Timed {
             _ => self.ends.replace(rank, &entry),
         }
         if old != NEVER {
-            let (rank, _) = self.due.seek(&due_entry(old, field));
+            let due = due_entry(old, field);
+            let (rank, found) = self.due.seek(&due);
+            assert!(found == Some(&due[..]), "every deadline is indexed by time");
             self.remove_due(rank, rank + 1, &mut |_| {});
         }
         if at != NEVER {
             self.add_due(at, field);
         }
+        assert_eq!(self.due.len(), self.ends.len(), "both indexes hold the same deadlines");
+        debug_assert_eq!(self.next_due, self.due_at(0), "the cached deadline is the earliest");
         old
     }
 
@@ -237,11 +241,11 @@ impl Timed {
         let count = self.ended(now).min(max);
         let mut names: Vec<Vec<u8>> = Vec::with_capacity(count);
         self.remove_due(0, count, &mut |entry| {
-            names.extend(time_and_rest(entry).map(|(_, field)| field.to_vec()));
+            names.push(entry[size_of::<u64>()..].to_vec());
         });
         for field in names {
-            self.ends.take(&field);
-            self.fields.take(&field);
+            let were_there = self.ends.take(&field) && self.fields.take(&field);
+            assert!(were_there, "every deadline belongs to a field");
         }
         count
     }

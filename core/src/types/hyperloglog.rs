@@ -218,7 +218,7 @@ fn raise_at(bytes: &mut [u8], (at, shift): (usize, usize), value: u8) -> bool {
 /// Raises each of the registers to what this one has.
 pub(crate) fn merge(into: &mut Registers, bytes: &[u8]) -> Result<(), Damaged> {
     if is_dense(bytes) {
-        let packed = bytes.get(HEAD_BYTES..).unwrap_or_default().chunks_exact(3);
+        let packed = bytes.get(HEAD_BYTES..DENSE_BYTES).ok_or(Damaged)?.chunks_exact(3);
         for (own, packed) in into.chunks_exact_mut(4).zip(packed) {
             let four = u32::from_le_bytes([packed[0], packed[1], packed[2], 0]);
             for (at, own) in own.iter_mut().enumerate() {

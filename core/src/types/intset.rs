@@ -56,8 +56,7 @@ impl<'a> IntsRef<'a> {
     /// The number at a rank, which is below the length.
     pub(crate) fn at(self, rank: usize) -> i64 {
         let width = self.width();
-        let bytes = self.0.get(1 + rank * width..).and_then(|bytes| bytes.get(..width));
-        signed(bytes.unwrap_or_default())
+        signed(&self.0[1 + rank * width..][..width])
     }
 
     pub(crate) fn iter(self) -> impl Iterator<Item = i64> + Clone + 'a {
@@ -118,6 +117,7 @@ impl Ints {
             }
         }
         self.0 = bytes.into_boxed_slice();
+        debug_assert_eq!(self.as_ref().find(number), Ok(rank), "an intset stays sorted");
         true
     }
 

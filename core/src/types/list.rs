@@ -264,7 +264,7 @@ impl List {
     pub(crate) fn remove(&mut self, rank: usize) -> Vec<u8> {
         let element = match self {
             Self::Small(packed) => {
-                let element = packed.get(rank).map(<[u8]>::to_vec).unwrap_or_default();
+                let element = packed.get(rank).expect("the element to remove exists").to_vec();
                 packed.splice(rank, 1, []);
                 element
             }
@@ -276,6 +276,7 @@ impl List {
 
     /// Replaces the element at `rank`, which is below the length.
     pub(crate) fn replace(&mut self, rank: usize, element: &[u8]) {
+        debug_assert!(rank < self.len(), "the element to replace exists");
         self.make_room(size_of_entry(element.len()));
         match self {
             Self::Small(packed) => packed.splice(rank, 1, [element]),
@@ -301,6 +302,7 @@ impl List {
 
     /// Removes the elements at these ranks, which rise and are below the length.
     pub(crate) fn remove_all(&mut self, ranks: &[usize]) {
+        debug_assert!(ranks.is_sorted_by(|one, next| one < next), "the ranks rise");
         if let [rank] = ranks {
             self.remove(*rank);
             return;

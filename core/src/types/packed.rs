@@ -27,6 +27,7 @@ impl<'a> Entries<'a> {
         {
             (start, left) = (start + 1 + usize::from(*length), left - 1);
         }
+        // Only corrupted memory leads past the end. The scrub reports that, so it must be able to read on.
         let mut entries = Self(bytes.get(start..).unwrap_or_default());
         if left > 0 {
             entries.nth(left - 1);
@@ -67,6 +68,7 @@ pub(crate) fn put_entry(out: &mut Vec<u8>, entry: &[u8]) {
 
 /// Writes an entry into just as many bytes as it takes.
 pub(super) fn write_entry(out: &mut [u8], entry: &[u8]) {
+    debug_assert_eq!(out.len(), size_of_entry(entry.len()), "the entry fills its space");
     let (prefix, rest) = out.split_at_mut(out.len() - entry.len());
     let mut left = entry.len();
     for byte in prefix {
@@ -173,10 +175,17 @@ impl Packed {
             behind = Entries::from_rank(behind, removed).0;
         }
         let size: usize = entries.clone().map(|entry| size_of_entry(entry.len())).sum();
-        let mut bytes = Vec::with_capacity(front.len() + size + behind.len());
+        let size = front.len() + size + behind.len();
+        let mut bytes = Vec::with_capacity(size);
         bytes.extend_from_slice(front);
         entries.for_each(|entry| put_entry(&mut bytes, entry));
         bytes.extend_from_slice(behind);
+        debug_assert_eq!(bytes.len(), size, "`size_of_entry` agrees with `put_entry`");
+        debug_assert_eq!(
+            Entries::from_rank(&bytes, usize::MAX).bytes_left(),
+            0,
+            "the bytes are whole entries"
+        );
         self.0 = bytes.into_boxed_slice();
     }
 

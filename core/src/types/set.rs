@@ -244,6 +244,7 @@ impl Set {
 
     /// Takes the member at a rank out, which is below the length.
     pub(crate) fn remove_at(&mut self, rank: usize) {
+        debug_assert!(rank < self.len(), "the member to remove exists");
         match self.form_mut() {
             FormMut::Ints(ints) => ints.remove_at(rank),
             FormMut::Small(packed) => packed.splice(rank, 1, []),

@@ -122,7 +122,20 @@ impl Sorted {
     /// The same if it is known that its place is in front of the one at `rank`.
     pub(super) fn insert_at(&mut self, rank: usize, entry: &[u8]) {
         self.entries.insert(rank, entry);
+        self.note_added(rank, entry);
+    }
+
+    /// Adds the entry that is now at `rank` to the digest.
+    #[inline]
+    fn note_added(&mut self, rank: usize, entry: &[u8]) {
+        debug_assert!(self.is_in_order(rank, entry), "entries are sorted and unique");
         self.sum = self.sum.wrapping_add(term(entry));
+    }
+
+    fn is_in_order(&self, rank: usize, entry: &[u8]) -> bool {
+        let previous = rank.checked_sub(1).and_then(|rank| self.entries.get(rank));
+        previous.is_none_or(|previous| previous < entry)
+            && self.entries.get(rank + 1).is_none_or(|next| entry < next)
     }
 
     /// Gives a word a value; whether it is new.
@@ -155,25 +168,26 @@ impl Sorted {
     pub(crate) fn push(&mut self, entry: &[u8]) -> bool {
         let fits = self.is_next(entry);
         if fits {
-            self.entries.insert(self.entries.len(), entry);
-            self.sum = self.sum.wrapping_add(term(entry));
+            self.insert_at(self.len(), entry);
         }
         fits
     }
 
     /// Puts an entry behind all others, where it belongs, in a tree in which most come and go at the ends.
     pub(super) fn append(&mut self, entry: &[u8]) {
-        self.entries.insert_and_seal(self.entries.len(), entry);
-        self.sum = self.sum.wrapping_add(term(entry));
+        let rank = self.len();
+        self.entries.insert_and_seal(rank, entry);
+        self.note_added(rank, entry);
     }
 
     /// Replaces the entry at `rank` by one that belongs in the same place.
     pub(super) fn replace(&mut self, rank: usize, entry: &[u8]) {
         self.entries.replace(rank, entry, &mut |old| self.sum = self.sum.wrapping_sub(term(old)));
-        self.sum = self.sum.wrapping_add(term(entry));
+        self.note_added(rank, entry);
     }
 
     pub(super) fn remove(&mut self, rank: usize) {
+        assert!(rank < self.len(), "the entry to remove exists");
         self.remove_range(rank, rank + 1, &mut |_| {});
     }
 
@@ -183,6 +197,7 @@ impl Sorted {
             *sum = sum.wrapping_sub(term(entry));
             visit(entry);
         });
+        debug_assert!(self.len() > 0 || self.sum == 0, "the digest of no entries is zero");
     }
 
     pub(super) fn iter(&self) -> Iter<'_> {
@@ -201,14 +216,14 @@ impl Sorted {
         let (rank, _) = self.entries.seek(&front.to_be_bytes());
         let (mut seen, mut last) = (0, 0);
         for entry in self.entries.iter_from(rank) {
-            let hash = entry.first_chunk().map_or(0, |hash| u32::from_be_bytes(*hash));
+            let hash =
+                u32::from_be_bytes(*entry.first_chunk().expect("an entry begins with a hash"));
             if seen >= count && hash != last {
                 return u64::from(hash);
             }
             (seen, last) = (seen + 1, hash);
-            if let Some((word, rest)) = word_and_rest(entry) {
-                visit(word, rest);
-            }
+            let (word, rest) = word_and_rest(entry).expect("an entry holds a field or member");
+            visit(word, rest);
         }
         0
     }
@@ -217,7 +232,7 @@ impl Sorted {
     #[cfg(test)]
     pub(crate) fn damage(&mut self) {
         let rank = self.entries.len() / 2;
-        let mut entry = self.entries.get(rank).map(<[u8]>::to_vec).unwrap_or_default();
+        let mut entry = self.entries.get(rank).expect("the tree is not empty").to_vec();
         if let Some(last) = entry.last_mut() {
             *last ^= 4;
         }

@@ -186,7 +186,7 @@ impl Large {
     }
 
     fn insert(&mut self, entry: &[u8]) {
-        let Some((code, member)) = code_and_member(entry) else { return };
+        let (code, member) = code_and_member(entry).expect("an entry begins with a score");
         self.order.insert(entry);
         let mut by_member = beginning_of(member);
         by_member.extend_from_slice(code);
@@ -205,13 +205,15 @@ impl Large {
         let new = entry_of(member, score);
         by_member.extend_from_slice(&new[..new.len() - member.len()]);
         if let Some(old) = old {
-            let (at, _) = self.order.entries().seek(&old);
+            let (at, found) = self.order.entries().seek(&old);
+            assert!(found == Some(&old[..]), "both trees hold the same score");
             self.order.remove(at);
             self.scores.replace(rank, &by_member);
         } else {
             self.scores.insert_at(rank, &by_member);
         }
         self.order.insert(&new);
+        assert_eq!(self.order.len(), self.scores.len(), "both trees hold the same members");
         before
     }
 
@@ -404,6 +406,9 @@ impl Zset {
         member: &[u8],
         decide: impl FnOnce(Option<f64>) -> Option<f64>,
     ) -> Option<f64> {
+        // A snapshot with a NaN score could not be loaded.
+        let decide =
+            |old| decide(old).inspect(|score| assert!(!score.is_nan(), "a score is never NaN"));
         if let Self::Large(large) = self {
             return large.update(member, decide);
         }
@@ -443,7 +448,9 @@ impl Zset {
             Self::Large(large) => {
                 let Large { order, scores } = &mut **large;
                 order.remove_range(from, to, &mut |entry| {
-                    scores.take(code_and_member(entry).unwrap_or_default().1);
+                    let (_, member) = code_and_member(entry).expect("an entry begins with a score");
+                    let was_there = scores.take(member);
+                    assert!(was_there, "both trees hold the same members");
                 });
             }
         }

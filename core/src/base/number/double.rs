@@ -20,7 +20,7 @@ pub fn parse_double(text: &[u8]) -> Option<f64> {
     }
     let is_number = unsigned.starts_with(|first: char| first.is_ascii_digit() || first == '.');
     let value: f64 = text.parse().ok().filter(|value: &f64| !value.is_nan())?;
-    let mantissa = unsigned.split(['e', 'E']).next().unwrap_or_default();
+    let mantissa = unsigned.split(['e', 'E']).next().expect("a split yields one part");
     let vanished = value == 0.0 && mantissa.contains(|digit| matches!(digit, '1'..='9'));
     (!is_number || (value.is_finite() && !vanished)).then_some(value)
 }
@@ -28,7 +28,7 @@ pub fn parse_double(text: &[u8]) -> Option<f64> {
 /// The same as Redis reads the bounds of ranges of scores, which is what `strtod` reads to its end: up to a NUL, blanks in front
 /// are fine, nothing at all is zero, and what is too large or too small for a double is infinite or zero.
 pub fn parse_double_loosely(text: &[u8]) -> Option<f64> {
-    let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
+    let text = text.split(|byte| *byte == 0).next().expect("a split yields one part");
     if text.is_empty() {
         return Some(0.0);
     }
@@ -99,9 +99,9 @@ pub fn print_double(value: f64) -> String {
     }
     let sign = if value < 0.0 { "-" } else { "" };
     let text = format!("{:e}", value.abs());
-    let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
+    let (mantissa, exponent) = text.split_once('e').expect("`{:e}` prints an exponent");
     let digits = mantissa.replace('.', "");
-    let exponent: i32 = exponent.parse().unwrap_or(0);
+    let exponent: i32 = exponent.parse().expect("`{:e}` prints a decimal exponent");
     let count = digits.len() as i32;
     let shift = exponent + 1 - count; // the digits times ten to this
     if shift >= 0 && exponent.abs() < count + 7 {

@@ -62,9 +62,7 @@ pub fn push_int(out: &mut Vec<u8>, value: i64) {
     let mut rest = value.unsigned_abs();
     loop {
         at -= 1;
-        if let Some(place) = digits.get_mut(at) {
-            *place = b'0' + (rest % 10) as u8;
-        }
+        digits[at] = b'0' + (rest % 10) as u8;
         rest /= 10;
         if rest == 0 {
             break;
@@ -73,7 +71,7 @@ pub fn push_int(out: &mut Vec<u8>, value: i64) {
     if value < 0 {
         out.push(b'-');
     }
-    out.extend_from_slice(digits.get(at..).unwrap_or_default());
+    out.extend_from_slice(&digits[at..]);
 }
 
 /// A decimal integer as bytes.

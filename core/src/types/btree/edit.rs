@@ -22,7 +22,8 @@ impl Tree {
         }
         let (path, start) = self.locate(rank, removal.is_some());
         let (leaf, parent) = self.leaf_at(path);
-        let old = removal.as_ref().and_then(|_| leaf.entry_at(start));
+        let old =
+            removal.as_ref().map(|_| leaf.entry_at(start).expect("the counts lead to an entry"));
         let size_of = |entry: Option<&[u8]>| entry.map_or(0, |entry| size_of_entry(entry.len()));
         let (end, others) = (start + size_of(old), leaf.size() - size_of(old));
         let size = others + size_of(new);
@@ -30,7 +31,7 @@ impl Tree {
         let size_min = parent.map_or(0, |(children, at)| rebalance::size_min(children, at));
         let fits = size >= size_min && (others == 0 || size <= size_max.max(leaf.size()));
         // A long entry is not copied into the journal.
-        if !fits || leaf.size() > SEALED_BYTES_MAX || old.is_some() != removal.is_some() {
+        if !fits || leaf.size() > SEALED_BYTES_MAX {
             return false;
         }
         if let (Some(visit), Some(old)) = (removal, old) {
@@ -47,6 +48,7 @@ impl Tree {
         self.bytes = self.bytes + new.map_or(0, <[u8]>::len) - old.map_or(0, <[u8]>::len);
         self.note_change();
         self.count_down(path, more, head).splice(start..end, new, room);
+        self.debug_check_path(rank);
         true
     }
 

@@ -67,14 +67,21 @@ impl Loan {
 
     /// At `rank` an entry is about to go, to come, or both.
     pub(super) fn record(&self, rank: usize, old: Option<&[u8]>, has_new: bool) {
-        let Some(lent) = self.place() else { return };
+        let lent = self.place().expect("a loan that has ended takes no inverses");
         let mut records = self.records.borrow_mut();
-        records.entries.extend_from_slice(old.unwrap_or_default());
+        if let Some(old) = old {
+            records.entries.extend_from_slice(old);
+        }
         records.inverses.push(Inverse { lent, rank, old: old.map(<[u8]>::len), has_new });
     }
 }
 
 impl Tree {
+    /// The entries and their bytes, which a husk still knows.
+    const fn totals(&self) -> (usize, usize) {
+        (self.count, self.bytes)
+    }
+
     /// If it is lent, leaves itself in the journal as it is now: further changes copy what they touch.
     #[inline]
     pub(crate) fn checkpoint(&mut self) {
@@ -101,6 +108,7 @@ impl Journal {
 
     /// Lends a tree, and makes a husk of its clone.
     pub(crate) fn lend(&self, tree: &mut Tree, clone: &mut Tree) {
+        assert_eq!(tree.totals(), clone.totals(), "a tree is lent together with its own clone");
         tree.checkpoint();
         clone.root = self.hollow.clone();
         let mut records = self.records.borrow_mut();
@@ -113,6 +121,7 @@ impl Journal {
     /// dropped by now, or have left its [`Tree::checkpoint`].
     pub(crate) fn restore(&self, mut husks: [Option<&mut Tree>; 3]) {
         let Records { lent, inverses, entries, .. } = &mut *self.records.borrow_mut();
+        let expected = husks.each_ref().map(|husk| husk.as_deref().map(Tree::totals));
         for husk in husks.iter_mut().flatten().rev() {
             **husk = lent.pop().flatten().expect("what was lent has left its checkpoint");
         }
@@ -126,15 +135,28 @@ impl Journal {
                 tree.insert(inverse.rank, entries.drain(entries.len() - length..).as_slice());
             }
         }
+        let restored = husks.map(|tree| tree.as_deref().map(Tree::totals));
+        assert_eq!(restored, expected, "undo restores the size that a tree had");
+        assert!(
+            !inverses.is_empty() || entries.is_empty(),
+            "every saved entry belongs to an inverse"
+        );
     }
 
     /// Ends the last `loans`, which nobody wants back. Of what was lent the same must hold as for [`Self::restore`].
     pub(crate) fn forgive(&self, loans: usize, grave: &mut Grave) {
         let Records { lent, inverses, entries, .. } = &mut *self.records.borrow_mut();
-        lent.drain(lent.len() - loans..).flatten().for_each(|tree| grave.bury(tree));
+        for checkpoint in lent.drain(lent.len() - loans..) {
+            // Otherwise a tree would keep a loan number that is about to be reused.
+            grave.bury(checkpoint.expect("what was lent has left its checkpoint"));
+        }
         while let Some(inverse) = inverses.pop_if(|inverse| inverse.lent >= lent.len()) {
             entries.truncate(entries.len() - inverse.old.unwrap_or(0));
         }
+        assert!(
+            !inverses.is_empty() || entries.is_empty(),
+            "every saved entry belongs to an inverse"
+        );
     }
 
     /// The command has ended: nothing that it was lent is wanted back.

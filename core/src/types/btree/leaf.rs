@@ -1,4 +1,4 @@
-//! A leaf: entries as in `client/packed.rs`, in one allocation with its count of owners, and some room behind them.
+//! A leaf: entries as in `types/packed.rs`, in one allocation with its count of owners, and some room behind them.
 
 use alloc::rc::Rc;
 use core::iter::repeat_n;

@@ -3,10 +3,12 @@
 //! of what changes (Bayer 1972; Comer, "The ubiquitous B-tree", 1979; path copying: Driscoll and others, 1989).
 //!
 //! Most changes stay within a leaf (`edit.rs`), and are taken back by their inverses (`journal.rs`); the rest are in `rebalance.rs`.
+//! `check.rs` states the invariants.
 //!
 //! Entries are found by rank, and, in a tree whose owner keeps them in the order of their bytes, by bound. Which entries share a leaf is
 //! not part of the state: only their order is.
 
+mod check;
 mod consume;
 mod edit;
 mod ends;
@@ -125,10 +127,11 @@ impl Child {
 }
 
 impl Node {
+    /// The first bytes of the first entry of a node that is not empty.
     fn head(&self) -> u64 {
         match self {
-            Self::Leaf(leaf) => leaf.iter().next().map_or(0, head_of),
-            Self::Inner(children) => children.first().map_or(0, |child| child.head),
+            Self::Leaf(leaf) => head_of(leaf.iter().next().expect("only the root can be empty")),
+            Self::Inner(children) => children[0].head,
         }
     }
 
@@ -164,7 +167,7 @@ fn child_of(children: &[Child], rank: usize) -> (usize, usize) {
         }
         before += child.count;
     }
-    (0, 0)
+    unreachable!("an inner node has children")
 }
 
 /// The child with the entry at `rank`, which there is.
@@ -218,7 +221,7 @@ impl Tree {
     }
 
     fn insert_at(&mut self, rank: usize, entry: &[u8], seals: bool) {
-        let rank = rank.min(self.count);
+        assert!(rank <= self.count, "an entry is inserted inside the tree or at its end");
         let is_end = seals && (rank == 0 || rank == self.count);
         let mean_length = || (self.bytes + entry.len()) / (self.count + 1);
         let size_max = if is_end { ends::size_max(mean_length()) } else { LEAF_BYTES_MAX };
@@ -229,6 +232,7 @@ impl Tree {
 
     /// Takes out the entry at `rank`, which there is.
     pub(crate) fn remove(&mut self, rank: usize) -> Vec<u8> {
+        assert!(rank < self.count, "the entry to remove exists");
         let mut removed = Vec::new();
         self.remove_range(rank, rank + 1, &mut |entry| removed = entry.to_vec());
         removed
@@ -236,6 +240,7 @@ impl Tree {
 
     /// Replaces the entry at `rank`, which there is.
     pub(crate) fn replace(&mut self, rank: usize, entry: &[u8], visit: Visit<'_>) {
+        assert!(rank < self.count, "the entry to replace exists");
         if !self.edit(rank, Some(visit), Some(entry), LEAF_BYTES_MAX) {
             self.remove_range(rank, rank + 1, visit);
             self.insert(rank, entry);

@@ -33,22 +33,32 @@ impl Tree {
         self.count += 1;
         self.note_change();
         self.bytes += entry.len();
+        self.debug_check_path(rank.saturating_sub(1));
+        self.debug_check_path(rank);
+        self.debug_check_path(rank + 1);
     }
 
     /// Removes the entries `from..to`, which there are, one at least.
     pub(super) fn remove_and_join(&mut self, from: usize, to: usize, visit: Visit<'_>) {
+        assert!(from < to && to <= self.count, "the entries to remove exist");
         self.checkpoint();
+        let mut removed = 0;
         remove(&mut self.root, from, to, &mut |entry| {
+            removed += 1;
             self.bytes -= entry.len();
             visit(entry);
         });
-        self.count -= to - from;
+        assert_eq!(removed, to - from, "the leaves hold as many entries as their parents count");
+        self.count -= removed;
+        assert!(self.count > 0 || self.bytes == 0, "an empty tree has no bytes");
         self.note_change();
         while let Node::Inner(children) = &self.root
             && children.len() < 2
         {
-            self.root = children.first().map(|only| only.node.clone()).unwrap_or_default();
+            self.root = children.first().map_or_else(Node::default, |only| only.node.clone());
         }
+        self.debug_check_path(from.saturating_sub(1));
+        self.debug_check_path(from);
     }
 }
 

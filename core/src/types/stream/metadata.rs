@@ -282,9 +282,10 @@ impl Ledger {
         if is_new { self.0.insert_at(rank, &key) } else { self.0.replace(rank, &key) }
     }
 
-    fn take(&mut self, key: &[u8]) -> bool {
-        let rank = self.0.find(key).map(|(rank, _)| rank);
-        rank.inspect(|rank| self.0.remove(*rank)).is_some()
+    /// Removes a record that another record refers to.
+    fn remove(&mut self, key: &[u8]) {
+        let (rank, _) = self.0.find(key).expect("the records of a stream agree with each other");
+        self.0.remove(rank);
     }
 
     /// What stands behind `beginning` in each record that begins so, from the one on that is not below `from`.
@@ -331,7 +332,8 @@ impl Ledger {
     }
 
     pub(super) fn head(&self) -> Head {
-        self.head_record().and_then(take_head).unwrap_or_default()
+        let Some(record) = self.head_record() else { return Head::default() };
+        take_head(record).expect("records are validated when they are loaded")
     }
 
     pub(super) fn set_head(&mut self, head: Head) {
@@ -440,6 +442,7 @@ impl Ledger {
 
     /// Makes a group that is not there yet.
     pub(crate) fn add_group(&mut self, name: &[u8], last: Id, read: Option<u64>) -> Group {
+        debug_assert!(self.group(name).is_none(), "the group is new");
         let group = Group { number: self.next_number(), last, read };
         self.set_group(name, &group);
         group
@@ -459,7 +462,8 @@ impl Ledger {
         for kind in [CONSUMER_NAME, CONSUMER, PENDING, OWNED, DELIVERED] {
             self.take_all(&key(kind, &[group.number]));
         }
-        self.take(&key_of_name(GROUP, &[], name))
+        self.remove(&key_of_name(GROUP, &[], name));
+        true
     }
 
     // ---- consumers ---------------------------------------------------------------------------------------------
@@ -491,8 +495,10 @@ impl Ledger {
 
     /// Makes a consumer that is not there yet.
     pub(crate) fn add_consumer(&mut self, group: &Group, name: &[u8], seen: u64) -> Consumer {
+        debug_assert!(self.consumer(group, name).is_none(), "the consumer is new");
         let consumer =
             Consumer { group: group.number, number: self.next_number(), seen, active: None };
+        assert!(consumer.number > group.number, "numbers are never reused");
         self.put(key_of_name(CONSUMER_NAME, &[group.number], name), &[consumer.number], &[]);
         self.set_consumer(name, &consumer);
         consumer
@@ -507,10 +513,11 @@ impl Ledger {
     pub(crate) fn remove_consumer(&mut self, name: &[u8], consumer: &Consumer) -> usize {
         let ids: Vec<Id> = self.owned(consumer, Id::MIN).collect();
         for id in &ids {
-            self.forget(consumer.group, *id);
+            let was_pending = self.forget(consumer.group, *id);
+            assert!(was_pending, "a consumer owns only pending entries");
         }
-        self.take(&key(CONSUMER, &[consumer.group, consumer.number]));
-        self.take(&key_of_name(CONSUMER_NAME, &[consumer.group], name));
+        self.remove(&key(CONSUMER, &[consumer.group, consumer.number]));
+        self.remove(&key_of_name(CONSUMER_NAME, &[consumer.group], name));
         ids.len()
     }
 
@@ -567,9 +574,12 @@ impl Ledger {
         self.count(&key(OWNED, &[consumer.group, consumer.number]))
     }
 
-    /// The name of the consumer that something is pending with.
+    /// The name of the consumer that owns a pending entry. It is empty if the entry was given back.
     pub(crate) fn owner(&self, group: &Group, pending: &Pending) -> &[u8] {
-        self.consumer_of(group.number, pending.consumer).map_or(&[], |(name, _)| name)
+        if pending.is_given_back() {
+            return &[];
+        }
+        self.consumer_of(group.number, pending.consumer).expect("the owner of an entry exists").0
     }
 
     /// An entry is pending with this consumer from now on, and with no other one.
@@ -592,7 +602,7 @@ impl Ledger {
         let (rank, before) = self.0.place(&record);
         let before = before.and_then(|mut before| take_delivery(id, &mut before));
         if let Some(before) = &before {
-            self.take(&before.delivered(group));
+            self.remove(&before.delivered(group));
         }
         let (behind, last) = self.last(&key(DELIVERED, &[group, pending.since()]));
         let last = last.and_then(|mut last| Some((ordered(&mut last)?, Id::take(&mut last)?)));
@@ -601,7 +611,7 @@ impl Ledger {
         let owner = before.as_ref().map_or(NOBODY, |before| before.consumer);
         if owner != consumer {
             if owner != NOBODY {
-                self.take(&key_of_id(OWNED, &[group, owner], id));
+                self.remove(&key_of_id(OWNED, &[group, owner], id));
             }
             if consumer != NOBODY {
                 self.0.insert(&key_of_id(OWNED, &[group, consumer], id));
@@ -620,8 +630,10 @@ impl Ledger {
         let (rank, record) = self.0.place(&key_of_id(PENDING, &[group], id));
         let pending = record.and_then(|mut record| take_delivery(id, &mut record));
         let Some(pending) = pending else { return false };
-        self.take(&pending.delivered(group));
-        self.take(&key_of_id(OWNED, &[group, pending.consumer], id));
+        self.remove(&pending.delivered(group));
+        if !pending.is_given_back() {
+            self.remove(&key_of_id(OWNED, &[group, pending.consumer], id));
+        }
         self.0.remove(rank); // it stands in front of the others
         true
     }

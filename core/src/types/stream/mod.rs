@@ -129,11 +129,16 @@ impl Stream {
 
     /// Adds an entry behind all others. Names and values come in turns.
     pub(crate) fn add(&mut self, id: Id, words: &[&[u8]], limits: NodeLimits) {
+        assert!(
+            !words.is_empty() && words.len().is_multiple_of(2),
+            "an entry has fields with values"
+        );
         let names = Packed::of(words.iter().step_by(2).copied());
         let hash = xxh3_64(names.bytes());
         let names = self.ledger.number_of_names(&names, hash, self.entries().bytes());
-        self.entries.append(&entry_bytes(id, names, words));
         let mut head = self.head();
+        assert!(id > head.last || self.len() == 0, "the IDs of a stream increase");
+        self.entries.append(&entry_bytes(id, names, words));
         (head.last, head.added) = (id, head.added.saturating_add(1));
         head.node = Some(self.ledger.extend_node(head.node, (id, words, hash as u32), limits));
         self.set_head(head);
@@ -167,6 +172,11 @@ impl Stream {
     }
 
     fn settle(&mut self) {
+        debug_assert_eq!(
+            self.head().node.is_some(),
+            self.len() > 0,
+            "a stream has a node exactly if it has entries"
+        );
         if self.len() == 0 {
             self.ledger.forget_names();
         }

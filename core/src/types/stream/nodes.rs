@@ -121,7 +121,7 @@ impl Stream {
     pub(crate) fn entries_in_whole_nodes(&self, count: usize) -> usize {
         match self.id_at(count) {
             _ if count == 0 => 0,
-            Some(first_kept) => self.node_of(first_kept).map_or(0, |node| self.rank(node.first)),
+            Some(first_kept) => self.rank(self.node_of(first_kept).first),
             None => self.len(),
         }
     }
@@ -130,15 +130,17 @@ impl Stream {
         Id::take(&mut self.entries().get(rank)?)
     }
 
-    fn node_of(&self, id: Id) -> Option<Node> {
-        self.head().node.filter(|last| last.first <= id).or_else(|| self.ledger.full_node_of(id))
+    /// The node of an entry that exists, or that was just removed.
+    fn node_of(&self, id: Id) -> Node {
+        let last = self.head().node.filter(|last| last.first <= id);
+        last.or_else(|| self.ledger.full_node_of(id)).expect("every entry belongs to a node")
     }
 
     /// Drops the node of an entry that was removed, if that was its only entry.
     pub(super) fn drop_node_if_empty(&mut self, removed: Id) {
-        let Some(node) = self.node_of(removed) else { return };
+        let node = self.node_of(removed);
         let next_entry = self.id_at(self.rank(node.first));
-        if next_entry.and_then(|id| self.node_of(id)) == Some(node) {
+        if next_entry.is_some_and(|id| self.node_of(id) == node) {
             return;
         }
         let mut head = self.head();
@@ -160,7 +162,7 @@ impl Stream {
             head.node = None;
             return self.set_head(head);
         };
-        if let Some(before) = self.node_of(first).and_then(|node| node.first.before()) {
+        if let Some(before) = self.node_of(first).first.before() {
             self.ledger.remove_full_nodes(Id::MIN, before);
         }
     }

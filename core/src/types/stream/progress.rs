@@ -21,7 +21,7 @@ impl Stream {
         if id >= head.last {
             return (id == head.last).then_some(head.added);
         }
-        let first = first.unwrap_or_default();
+        let first = first.expect("a stream without entries was handled above");
         let is_whole = head.deleted == Id::MIN || head.deleted < first;
         let in_front = head.added.saturating_sub(self.len() as u64);
         (is_whole && id <= first).then(|| in_front + u64::from(id == first))
