@@ -154,7 +154,8 @@ impl Point {
         }
         let u = half_sine(self.latitude, other.latitude);
         let cosines = libm::cos(radians(self.latitude)) * libm::cos(radians(other.latitude));
-        2.0 * RADIUS * libm::asin(libm::sqrt(u * u + cosines * v * v))
+        // Between antipodes, rounding can take the sine above 1, which has no arcsine.
+        2.0 * RADIUS * libm::asin(libm::sqrt(u * u + cosines * v * v).min(1.0))
     }
 }
 
@@ -280,6 +281,14 @@ mod tests {
         let (one, other) =
             (Point::of_score(PALERMO.score() as f64), Point::of_score(CATANIA.score() as f64));
         assert!((one.distance(other) - 166_274.151_6).abs() < 0.001);
+    }
+
+    /// GEOSEARCHSTORE can store a distance as a score, which must not be NaN.
+    #[test]
+    fn antipodes_have_a_distance() {
+        let one = Point { longitude: -90.0, latitude: 58.562 };
+        let other = Point { longitude: 90.0, latitude: -58.561_999_999 };
+        assert!((one.distance(other) - PI * RADIUS).abs() < 1.0);
     }
 
     /// Bits go in and come out, and a cell has neighbours on all sides.
