@@ -17,15 +17,22 @@ use crate::types::{Entry, Group, Id, NodeLimits, Stream};
 /// A listpack stores shared field names once, but they are processed again for each entry. This limits the bytes processed, as a multiple
 /// of the listpack's size. A listpack of no more entries than this always passes.
 const NAME_EXPANSION_MAX: usize = 1024;
-/// Marks of an entry: it was deleted; it has the fields that the first one says.
-const IS_DELETED: i64 = 1;
-const HAS_SAME_FIELDS: i64 = 2;
 /// Stands for a count that nobody knows.
 const UNKNOWN: u64 = u64::MAX;
 /// Bytes that decoding needs for each field of an entry.
 const FIELD_BYTES: usize = 192;
 /// Bytes of a record in the ledger, or of a pending id in a table.
 const RECORD_BYTES: usize = 64;
+
+bitflags::bitflags! {
+    /// The flags in front of each entry of a node.
+    #[derive(Clone, Copy)]
+    struct EntryFlags: i64 {
+        const DELETED = 1;
+        /// The entry has the field names that the node begins with.
+        const SAME_FIELDS = 2;
+    }
+}
 
 // ---- from a stream to bytes ----------------------------------------------------------------------------------------
 
@@ -100,9 +107,11 @@ fn packed(entries: &[Entry<'_>]) -> Vec<u8> {
     for entry in entries {
         let count = entry.fields().count() as i64;
         let is_same = entry.fields().map(|(name, _)| name).eq(first.fields().map(|(name, _)| name));
-        let flags = if is_same { HAS_SAME_FIELDS } else { 0 };
+        let flags = if is_same { EntryFlags::SAME_FIELDS } else { EntryFlags::empty() };
         let (ms, seq) = (entry.id.ms - first.id.ms, entry.id.seq.wrapping_sub(first.id.seq));
-        [flags, ms as i64, seq as i64].iter().for_each(|number| out.put(&int_bytes(*number)));
+        [flags.bits(), ms as i64, seq as i64]
+            .iter()
+            .for_each(|number| out.put(&int_bytes(*number)));
         if !is_same {
             out.put(&int_bytes(count));
         }
@@ -203,24 +212,24 @@ fn add_packed(
     let mut expansions_left = NAME_EXPANSION_MAX.saturating_mul(bytes.len()) / name_bytes.max(1);
     let mut limits = NodeLimits::NEW_NODE;
     for _ in 0..count {
-        let flags = number(word()?)?;
+        let flags = EntryFlags::from_bits_truncate(number(word()?)?);
         let (ms, seq) = (number(word()?)? as u64, number(word()?)? as u64);
         let id = Id { ms: first.ms.wrapping_add(ms), seq: first.seq.wrapping_add(seq) };
         let mut words: Vec<Word<'_>> = Vec::new();
-        if flags & HAS_SAME_FIELDS == 0 {
+        if flags.contains(EntryFlags::SAME_FIELDS) {
+            expansions_left = expansions_left.checked_sub(1)?;
+            for name in &names {
+                words.extend([name.clone(), word()?]);
+            }
+        } else {
             let fields = usize::try_from(number(word()?)?).ok()?;
             budget.admits_briefly(fields.min(bytes.len()) * FIELD_BYTES).then_some(())?;
             for _ in 0..fields.checked_mul(2)? {
                 words.push(word()?);
             }
-        } else {
-            expansions_left = expansions_left.checked_sub(1)?;
-            for name in &names {
-                words.extend([name.clone(), word()?]);
-            }
         }
         word()?; // how many words that was
-        if flags & IS_DELETED != 0 {
+        if flags.contains(EntryFlags::DELETED) {
             continue;
         }
         (id > last && !words.is_empty()).then_some(())?;
