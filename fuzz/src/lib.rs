@@ -117,7 +117,8 @@ pub fn log_recover(input: &[u8]) {
 
 /// A log as the writer leaves it: its files.
 fn example_log() -> BTreeMap<String, Vec<u8>> {
-    use steadfast_replication::storage::{LogConfig, LogEntry, NodeMeta, example};
+    use steadfast_replication::storage::{LogConfig, NodeMeta, example};
+    use steadfast_replication::types::LogEntry;
     let entry = |index| LogEntry { index, term: 1, kind: 0, payload: vec![index as u8; 40].into() };
     let meta = NodeMeta { node_id: 1, storage_id: 77, incarnation: 1, ..NodeMeta::default() };
     let config = LogConfig { segment_bytes: 1024, ..LogConfig::default() };

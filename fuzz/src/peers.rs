@@ -1,6 +1,7 @@
 //! The fuzz target for the bytes that a node reads from a peer before it is authenticated.
 
-use steadfast_replication::membership::bootstrap::{Claim, Member};
+use steadfast_replication::membership::Member;
+use steadfast_replication::membership::bootstrap::Claim;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::transport::auth::{self, Bootstrap, Challenge, Outcome};
 use steadfast_replication::transport::{InitialList, frame};

@@ -14,12 +14,11 @@ use steadfast_core::base::stamp::{Stamp, WallOffset};
 use tokio::sync::mpsc;
 
 use crate::histogram::Durations;
-use crate::membership::Goal;
-use crate::membership::bootstrap::Member;
-use crate::node::checkpoints::Checkpoint;
+use crate::membership::{Goal, Member};
 use crate::ports::Clock;
 use crate::secret::HOW_TO_PROVIDE;
 use crate::storage::{Piece, Reading};
+use crate::types::{Checkpoint, Committed, Role, StateHealth};
 
 /// Capacity of both channels, in messages. Larger than all that the protocol lets be under way at once: the parts of one request
 /// cross together, and those of the largest that may be (1 GiB by default) are some 4,100.
@@ -28,11 +27,6 @@ pub const CHANNEL_MESSAGES_MAX: usize = 16 * 1024;
 pub const PARCELS_INFLIGHT_MAX: usize = 64;
 /// Bytes of those parcels, after which the event loop keeps requests to itself.
 pub const PARCELS_INFLIGHT_BYTES_MAX: usize = 16 << 20;
-/// The most bytes of proposals that are sent to the leader before the first of them is applied. This paces the parts of a large request.
-pub const PROPOSAL_WINDOW_BYTES: usize = 4 << 20;
-/// Largest parcel: larger batches travel as parts, so that heartbeats never queue behind a huge value. Frames, entries and raft
-/// messages are cut to the same size: a link of 400 kB/s carries one of them within an election timeout.
-pub const PARCEL_BYTES_MAX: usize = 256 << 10;
 
 /// Changes of members that were refused and are remembered.
 const REFUSALS_KEPT: usize = 32;
@@ -201,43 +195,6 @@ pub enum Outlet {
     Fatal(String),
     /// Answer to `Intake::Shutdown`: the log is synced and closed.
     Stopped,
-}
-
-/// One committed entry.
-#[derive(Debug, Clone)]
-pub struct Committed {
-    /// Its index.
-    pub index: u64,
-    /// Its term.
-    pub term: u64,
-    /// Its payload (`steadfast_core::entry`), or empty.
-    pub payload: Bytes,
-}
-
-/// Raft roles, as `INFO raft` names them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub enum Role {
-    /// `follower`
-    Follower = 0,
-    /// `candidate` (also while pre-voting)
-    Candidate = 1,
-    /// `leader`
-    Leader = 2,
-    /// `learner`
-    Learner = 3,
-}
-
-/// Whether the state of a node may be served to clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub enum StateHealth {
-    /// Nothing speaks against the state.
-    Healthy = 0,
-    /// A voter has a different state, and too few voters have reported to tell which one is right. The node does not serve.
-    Disputed = 1,
-    /// Another state has won. The node does not serve until its state is replaced.
-    Diverged = 2,
 }
 
 /// Figures that replication publishes for the event loop. Plain atomics: each stands for itself, but for the lease and the commit index

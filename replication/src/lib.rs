@@ -4,6 +4,7 @@
 //! driver. The border to the event loop is `api`; what is needed of the outside are the ports.
 
 pub mod api;
+mod codec;
 pub mod driver;
 pub mod histogram;
 pub mod membership;
@@ -12,4 +13,5 @@ pub mod ports;
 pub mod secret;
 pub mod storage;
 pub mod transport;
+pub mod types;
 pub mod wire;

@@ -9,12 +9,12 @@ use raft::eraftpb;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::machine::DIGEST_VERSION;
 
-use crate::membership::Roster;
-use crate::node::checkpoints::{Checkpoint, ReportKind, StateReport};
-use crate::node::io::{ClockReading, TimeWord};
-use crate::node::rejoin_state::RejoinWord;
+use crate::membership::voters::Electorate;
+use crate::membership::{Membership, Roster};
 use crate::ports::Clock;
-use crate::storage::{LogEntry, Membership, SnapshotMeta};
+use crate::types::{
+    Checkpoint, ClockReading, LogEntry, ReportKind, SnapshotMeta, StateReport, TimeSample,
+};
 
 /// Mirror of `eraftpb::Entry`.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -207,7 +207,7 @@ pub struct PeerFrame {
     pub rejoins: u64,
     /// The answer to that.
     #[prost(message, optional, tag = "8")]
-    pub rejoin_word: Option<RejoinWord>,
+    pub rejoin_word: Option<RejoinReply>,
     /// The sender asks its leader by this number who has how much of the log; 0 otherwise.
     #[prost(uint64, tag = "9")]
     pub asks_holders: u64,
@@ -217,6 +217,23 @@ pub struct PeerFrame {
     /// The sender's wall clock in milliseconds, if it answers a heartbeat or a candidate; 0 otherwise.
     #[prost(uint64, tag = "11")]
     pub wall_ms: u64,
+}
+
+/// A voter's reply to a node that has lost its log.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RejoinReply {
+    /// The incarnation of the node that asked. A reply to an earlier incarnation is ignored.
+    #[prost(uint64, tag = "1")]
+    pub incarnation: u64,
+    /// The sender's term.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// The sender's last index, if the sender leads and has reset its progress for the node that asked; otherwise 0.
+    #[prost(uint64, tag = "3")]
+    pub leads_to: u64,
+    /// The voters that the sender knows.
+    #[prost(message, required, tag = "4")]
+    pub electorate: Electorate,
 }
 
 /// Who has how much of the committed log on disk.
@@ -488,7 +505,7 @@ impl PeerFrame {
     }
 
     /// An empty frame that tells log time, if anything is known of it. What it was sent after is filled in as it leaves.
-    pub fn telling(word: Option<TimeWord>) -> Self {
+    pub fn telling(word: Option<TimeSample>) -> Self {
         let Some(word) = word else { return Self::default() };
         let whole_ms = |slack: Duration| u64::try_from(slack.as_micros().div_ceil(1000)).ok();
         let slack_ms = word.slack.and_then(whole_ms).unwrap_or(SLACK_UNKNOWN);
@@ -496,7 +513,7 @@ impl PeerFrame {
     }
 
     /// The frame of a raft message. An answer to a heartbeat or to a candidate carries the sender's wall clock.
-    pub fn of_raft(message: RaftMessage, word: Option<TimeWord>, clock: &impl Clock) -> Self {
+    pub fn of_raft(message: RaftMessage, word: Option<TimeSample>, clock: &impl Clock) -> Self {
         use eraftpb::MessageType::{
             MsgHeartbeatResponse, MsgRequestPreVoteResponse, MsgRequestVoteResponse,
         };
@@ -517,8 +534,8 @@ impl PeerFrame {
     }
 
     /// What it tells of log time.
-    pub fn word(&self) -> Option<TimeWord> {
-        (self.log_time_ms > 0).then(|| TimeWord {
+    pub fn word(&self) -> Option<TimeSample> {
+        (self.log_time_ms > 0).then(|| TimeSample {
             log_time_ms: self.log_time_ms,
             slack: (self.slack_ms != SLACK_UNKNOWN).then(|| Duration::from_millis(self.slack_ms)),
             left_after: self.left_after(),

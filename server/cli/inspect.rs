@@ -9,7 +9,8 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Body, Call, Op, Part};
 use steadfast_core::machine::{ReadOutcome, StateMachine};
-use steadfast_replication::storage::{LogEntry, Recovered, recovered};
+use steadfast_replication::storage::{Recovered, recovered};
+use steadfast_replication::types::LogEntry;
 use steadfast_server::os::FileDisk;
 
 use crate::args::Inspected;

@@ -8,8 +8,8 @@ use std::io;
 
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::error::ReplyError;
-use steadfast_replication::api::StateHealth;
 use steadfast_replication::driver::OpenError;
+use steadfast_replication::types::StateHealth;
 
 /// Why a node could not start or had to stop. The text says what failed, what was not lost, and what to do.
 #[derive(Debug, thiserror::Error)]

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::Running;
-use crate::api::{Outlet, StateHealth};
-use crate::node::io::{Input, StateReport};
+use crate::api::Outlet;
+use crate::node::io::Input;
 use crate::ports::{Clock, Net};
-use crate::storage::SnapshotMeta;
+use crate::types::{SnapshotMeta, StateHealth, StateReport};
 use crate::wire::{PeerFrame, StateDigest};
 
 impl<N: Net, C: Clock> Running<N, C> {

@@ -2,8 +2,9 @@
 //! only committed entries count, and nobody loses those but by losing a disk.
 
 use super::Running;
-use crate::api::{Outlet, Role};
+use crate::api::Outlet;
 use crate::ports::{Clock, Net};
+use crate::types::Role;
 use crate::wire::{Holder, Holders, PeerFrame};
 
 impl<N: Net, C: Clock> Running<N, C> {

@@ -7,10 +7,9 @@ use steadfast_core::base::coverage::{self, Mark};
 
 use super::{ReplicationConfig, Running};
 use crate::api::{KnownMember, MembershipChange};
-use crate::membership::bootstrap::{Claim, Exclusion, Heard, Member};
+use crate::membership::bootstrap::{Claim, Exclusion, Heard};
 use crate::membership::voters::Electorate;
-use crate::membership::{Goal, Listed, Roster};
-use crate::node::Change;
+use crate::membership::{Change, Goal, Listed, Member, Roster};
 use crate::node::io::Input;
 use crate::ports::{Clock, Net};
 use crate::secret::{ClusterSecret, HOW_TO_PROVIDE};

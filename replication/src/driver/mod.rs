@@ -30,10 +30,10 @@ use members::Standing;
 use outbound::Outbound;
 use wal_queue::LogLink;
 
-use crate::api::{Intake, Outlet, PARCEL_BYTES_MAX, Role, Status};
+use crate::api::{Intake, Outlet, Status};
 use crate::histogram::Durations;
-use crate::membership::Roster;
-use crate::membership::bootstrap::{Member, Record};
+use crate::membership::bootstrap::Record;
+use crate::membership::{Member, Roster};
 use crate::node::io::{Input, Output};
 use crate::node::{Node, NodeConfig, NodeStart};
 use crate::ports::{Clock, Net};
@@ -42,6 +42,7 @@ use crate::storage::{
     Entries, LogConfig, LogDone, LogRequest, NodeMeta, PIECES_MAX, Piece, Reading, Rejoin,
 };
 use crate::transport::{Admission, Identity, Links, PeerEvent};
+use crate::types::{PARCEL_BYTES_MAX, Role};
 use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
 
 /// What a forming peer said counts for one to two of these; nodes greet each other more often, also where one does not answer at first.

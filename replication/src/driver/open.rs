@@ -8,19 +8,19 @@ use tokio::sync::mpsc;
 
 use super::wal_queue::LOG_MESSAGES_MAX;
 use super::{Driver, ReplicationConfig};
-use crate::membership::bootstrap::{Member, Record, removed};
+use crate::membership::bootstrap::{Record, removed};
 use crate::membership::voters::Electorate;
-use crate::membership::{Goal, Roster};
-use crate::node::dedup::{Sessions, stamp_of};
+use crate::membership::{Goal, Member, Membership, Roster};
+use crate::node::dedup::Sessions;
 use crate::node::io::Known;
 use crate::node::{NodeStart, Replayed};
 use crate::ports::Disk;
 use crate::secret::{ClusterSecret, Random};
 use crate::storage::{
-    self, Barred, Copies, Damage, Entries, HardState, LogDone, LogEntry, LogRequest, LogStore,
-    Membership, NodeMeta, Recovered, Rejoin, SnapshotMeta, StoreError, WorkerLink, Workers,
-    write_loop,
+    self, Barred, Copies, Damage, Entries, LogDone, LogRequest, LogStore, NodeMeta, Recovered,
+    Rejoin, StoreError, WorkerLink, Workers, write_loop,
 };
+use crate::types::{HardState, LogEntry, SnapshotMeta, stamp_of};
 
 /// Why a node can't start. Displayed as a sentence for people.
 #[derive(Debug)]

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use crate::api::{Committed, Outlet};
+use crate::api::Outlet;
 use crate::storage::Entries;
+use crate::types::Committed;
 
 /// See the file's head.
 pub(super) struct Outbound {
@@ -120,7 +121,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use crate::storage::LogEntry;
+    use crate::types::LogEntry;
 
     /// Ten pieces of one entry, the first of which is entry 5, and how many were read.
     fn log() -> (Entries, Arc<AtomicU64>) {

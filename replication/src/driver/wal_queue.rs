@@ -3,7 +3,8 @@
 
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use crate::storage::{HardState, LogRequest};
+use crate::storage::LogRequest;
+use crate::types::HardState;
 
 /// Messages between driver and log writer at the most.
 pub(super) const LOG_MESSAGES_MAX: usize = 16 * 1024;

@@ -13,22 +13,11 @@ use std::collections::BTreeMap;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::Roster;
+use super::{Member, Roster};
 use crate::secret::HOW_TO_PROVIDE;
 
 /// Part of the message of a node that has lost its disk, by which `steadfast cluster status` recognizes such a node.
 pub const DISK_IS_LOST: &str = "this disk is empty or was replaced";
-
-/// A member of the initial list.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Member {
-    /// Node id, not 0.
-    pub id: u64,
-    /// Host name or address at which peers reach it; resolved anew at each connect.
-    pub host: String,
-    /// Port for peers.
-    pub port: u16,
-}
 
 /// The record of a formed cluster: storage id by node id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

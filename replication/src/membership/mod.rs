@@ -8,18 +8,71 @@
 //! come back.
 
 pub mod bootstrap;
+mod change;
 pub mod voters;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use bootstrap::{Member, Record};
+pub use change::Change;
 
-use crate::storage::Reader;
+use bootstrap::Record;
+
+use crate::codec::Reader;
 
 /// Members and former members together, at the most.
 const IDS_MAX: u32 = 1024;
 /// Bytes of a host name.
 pub const HOST_BYTES_MAX: usize = 255;
+
+/// A node's id and the address at which its peers reach it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Member {
+    /// The node's id, which is not 0.
+    pub id: u64,
+    /// The host name or IP address. It is resolved again for each connection.
+    pub host: String,
+    /// The port for peers.
+    pub port: u16,
+}
+
+/// A Raft configuration. During joint consensus, both sets of voters must agree (Raft thesis, section 4.3). All ids are sorted.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Membership {
+    /// The voters.
+    pub voters: Vec<u64>,
+    /// The learners.
+    pub learners: Vec<u64>,
+    /// The previous voters, during joint consensus.
+    pub outgoing: Vec<u64>,
+    /// The previous voters that become learners when joint consensus ends.
+    pub learners_next: Vec<u64>,
+    /// The disk and the address of each member.
+    pub roster: Roster,
+}
+
+impl Membership {
+    /// A configuration with these voters, no learners and an empty member list.
+    pub fn of_voters(voters: &[u64]) -> Self {
+        Self { voters: voters.to_vec(), ..Self::default() }
+    }
+
+    /// The ids of all voters and learners, sorted.
+    pub fn ids(&self) -> Vec<u64> {
+        let all = [&self.voters, &self.learners, &self.outgoing, &self.learners_next];
+        let ids: BTreeSet<u64> = all.into_iter().flatten().copied().collect();
+        ids.into_iter().collect()
+    }
+
+    /// Whether the configuration is in joint consensus.
+    pub fn is_joint(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
+    /// Whether the node `own` is the only member.
+    pub fn is_alone(&self, own: u64) -> bool {
+        self.voters == [own] && self.learners.is_empty() && !self.is_joint()
+    }
+}
 
 /// What a learner is to become.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::storage::Membership;
+use super::Membership;
 
 /// The voters after a change of members.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

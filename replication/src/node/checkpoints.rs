@@ -9,59 +9,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::base::stamp::UnixMillis;
+use crate::types::Checkpoint;
 
-/// Entries between checkpoints, if they come fast.
-const CHECKPOINT_EVERY: u64 = 64;
-/// A period of log time, of which the first entry is a checkpoint, too. A leader ends a rest of this length with an entry of its own, if
-/// what came before was not compared.
-pub(crate) const CHECKPOINT_EVERY_MS: u64 = 10_000;
 /// Indexes that are remembered, of the own state and of what peers said.
 const KEPT: usize = 1024;
-
-/// The digest of the state at an index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Checkpoint {
-    /// Applied index.
-    pub index: u64,
-    /// `StateMachine::digest` there.
-    pub digest: u128,
-}
-
-/// Whether all nodes compare their states at an entry. `before` is the time of the state in front of it, `after` that behind it: it depends
-/// on the log alone, so that it is the same entry on every node.
-pub const fn is_checkpoint(index: u64, before: UnixMillis, after: UnixMillis) -> bool {
-    index.is_multiple_of(CHECKPOINT_EVERY)
-        || before.0 / CHECKPOINT_EVERY_MS != after.0 / CHECKPOINT_EVERY_MS
-}
-
-/// A message about the state of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StateReport {
-    /// The sender's digest at an index, except in a report of the kind `Diverged`.
-    pub checkpoint: Checkpoint,
-    /// Why the report was sent.
-    pub kind: ReportKind,
-}
-
-/// Why a node sends a `StateReport`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReportKind {
-    /// The sender has reached the checkpoint, or answers another report.
-    Digest,
-    /// The sender has no verdict on the checkpoint yet, and asks for the receiver's digest.
-    Query,
-    /// The sender leads, and its digest has won at the checkpoint.
-    Decision {
-        /// The sender's term.
-        term: u64,
-    },
-    /// The sender has diverged and withdraws its digests. The checkpoint holds the digest that won against it.
-    Diverged {
-        /// The lowest index of a snapshot that can replace the sender's state; 0 if the sender needs none at the moment.
-        snapshot_from: u64,
-    },
-}
 
 /// The result of comparing the digests at an index.
 #[derive(Debug, Clone, PartialEq, Eq)]

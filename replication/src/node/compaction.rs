@@ -8,7 +8,7 @@ use steadfast_core::base::coverage::{self, Mark};
 
 use super::io::Output;
 use super::{Node, NodeConfig, marks, repair};
-use crate::storage::SnapshotMeta;
+use crate::types::SnapshotMeta;
 use crate::wire::RaftMessage;
 
 /// Ticks before a snapshot is tried again that could not be saved, or made no room.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use steadfast_core::state::settings::Settings;
 
-use super::checkpoints::Checkpoint;
 use super::io::Known;
-use crate::storage::{HardState, LogEntry, Membership, SnapshotMeta};
+use crate::membership::Membership;
+use crate::types::{Checkpoint, HardState, LogEntry, SnapshotMeta};
 
 /// Settings of a node.
 #[derive(Debug, Clone)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::stamp::{Stamp, WallOffset};
+use steadfast_core::base::stamp::WallOffset;
 use steadfast_core::entry::{self, Op};
 use steadfast_core::machine::FIRST_LEVEL;
 
@@ -150,11 +150,6 @@ impl Sessions {
             _ => {}
         }
     }
-}
-
-/// The stamp in an entry's payload.
-pub(crate) fn stamp_of(payload: &[u8]) -> Option<Stamp> {
-    entry::decode_entry(payload).ok().map(|(stamp, _)| stamp)
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@ use std::time::Duration;
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
-use super::checkpoints::{CHECKPOINT_EVERY_MS, Checkpoint, Finding, ReportKind, StateReport};
+use super::checkpoints::Finding;
 use super::io::Output;
-use crate::api::{Role, StateHealth};
+use crate::types::{CHECKPOINT_EVERY_MS, Checkpoint, ReportKind, Role, StateHealth, StateReport};
 
 /// Election timeouts after which a checkpoint is told again.
 const TOLD_AGAIN_AFTER: u64 = 16;

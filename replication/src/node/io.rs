@@ -5,34 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_core::base::stamp::Stamp;
 
-pub use super::checkpoints::{ReportKind, StateReport};
-pub use super::rejoin_state::{Known, RejoinWord};
+pub use super::rejoin_state::Known;
 
-use super::Change;
-use super::checkpoints::Checkpoint;
-use crate::api::Committed;
-use crate::storage::{EntryRange, HardState, LogEntry, SnapshotMeta};
-use crate::wire::RaftMessage;
-
-/// Log time as a message tells it. It was no earlier than this when the message left, and no later than this and the slack.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TimeWord {
-    /// Milliseconds.
-    pub log_time_ms: u64,
-    /// How far its sender may be behind log time: nothing if it leads. None: it can't tell.
-    pub slack: Option<Duration>,
-    /// The receiver's own monotonic clock at some moment before the message left. None: nothing is known of its way.
-    pub left_after: Option<Duration>,
-}
-
-/// A peer's wall clock at the moment at which a message left it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClockReading {
-    /// Milliseconds since the Unix epoch.
-    pub wall_ms: u64,
-    /// The receiver's own monotonic clock at some moment before the message left. None: the message may be of any age.
-    pub left_after: Option<Duration>,
-}
+use crate::membership::Change;
+use crate::types::{
+    Checkpoint, ClockReading, Committed, EntryRange, HardState, LogEntry, SnapshotMeta,
+    StateReport, TimeSample,
+};
+use crate::wire::{RaftMessage, RejoinReply};
 
 /// What happens to a node.
 #[derive(Debug)]
@@ -44,7 +24,7 @@ pub enum Input {
         /// The message.
         message: RaftMessage,
         /// Log time at the sender, if it said.
-        word: Option<TimeWord>,
+        word: Option<TimeSample>,
     },
     /// A peer has reported its wall clock.
     PeerClock {
@@ -192,7 +172,7 @@ pub enum Input {
         /// The peer.
         from: u64,
         /// What it says.
-        word: RejoinWord,
+        word: RejoinReply,
     },
     /// The identity says that this node has all again.
     RejoinEnded,
@@ -245,7 +225,7 @@ pub enum Output {
         /// The message (its receiver is in it).
         message: RaftMessage,
         /// Log time, if this node leads or answers a candidate and knows it.
-        word: Option<TimeWord>,
+        word: Option<TimeSample>,
     },
     /// Send ops of the own gateway to the leader.
     Forward {
@@ -319,7 +299,7 @@ pub enum Output {
         /// The peer.
         to: u64,
         /// What it has to know.
-        word: RejoinWord,
+        word: RejoinReply,
     },
     /// This node has all again: write that down, and report `RejoinEnded`.
     Rejoined,

@@ -6,10 +6,9 @@
 
 use std::time::Duration;
 
+use crate::types::TimeSample;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
-
-use super::io::TimeWord;
 
 /// Slewing: at most one part in this many (500 ppm).
 const SLEW_DIVISOR: u64 = 2000;
@@ -107,7 +106,7 @@ impl LogClock {
     }
 
     /// A leader's word that arrives now.
-    pub(crate) fn hear(&mut self, now: Duration, word: TimeWord) {
+    pub(crate) fn hear(&mut self, now: Duration, word: TimeSample) {
         if now >= self.deaf_until || is_planted(Canary::OldWordsBelieved) {
             self.believe(now, word);
         } else {
@@ -117,7 +116,7 @@ impl LogClock {
 
     /// The same of a voter that answers. It is believed at any time: it answers what this node asked, and without it a leader
     /// would have nothing but its own wall clock.
-    pub(crate) fn believe(&mut self, now: Duration, word: TimeWord) {
+    pub(crate) fn believe(&mut self, now: Duration, word: TimeSample) {
         if now < self.deaf_until {
             coverage::reached(Mark::VotersBelieved);
         }
@@ -207,19 +206,23 @@ impl LogClock {
     }
 
     /// Log time of a leader that has anchored it, as it tells its peers.
-    pub(crate) fn leaders_word(&self, now: Duration) -> Option<TimeWord> {
+    pub(crate) fn leaders_word(&self, now: Duration) -> Option<TimeSample> {
         let log_time_ms = self.leading_ms(now)?;
-        Some(TimeWord { log_time_ms, slack: Some(Duration::ZERO), left_after: None })
+        Some(TimeSample { log_time_ms, slack: Some(Duration::ZERO), left_after: None })
     }
 
     /// What this node knows of log time, because it has led it or heard of it since its start.
-    pub(crate) fn word(&self, now: Duration) -> Option<TimeWord> {
+    pub(crate) fn word(&self, now: Duration) -> Option<TimeSample> {
         let heard = || {
             let known = self.estimate?;
             let slack = known.aged(micros(now)).high.map(|high| {
                 Duration::from_micros(u64::try_from(high.saturating_sub(known.low)).unwrap_or(0))
             });
-            Some(TimeWord { log_time_ms: self.estimated_us(now)? / 1000, slack, left_after: None })
+            Some(TimeSample {
+                log_time_ms: self.estimated_us(now)? / 1000,
+                slack,
+                left_after: None,
+            })
         };
         self.leaders_word(now).or_else(heard)
     }
@@ -262,13 +265,13 @@ mod tests {
     }
 
     /// A leader's word of which nobody knows how long it was on its way.
-    fn word(log_time_ms: u64) -> TimeWord {
-        TimeWord { log_time_ms, slack: Some(Duration::ZERO), left_after: None }
+    fn word(log_time_ms: u64) -> TimeSample {
+        TimeSample { log_time_ms, slack: Some(Duration::ZERO), left_after: None }
     }
 
     /// A leader's word that left after this moment of the receiver's.
-    fn word_after(log_time_ms: u64, after_ms: u64) -> TimeWord {
-        TimeWord { left_after: Some(at(after_ms)), ..word(log_time_ms) }
+    fn word_after(log_time_ms: u64, after_ms: u64) -> TimeSample {
+        TimeSample { left_after: Some(at(after_ms)), ..word(log_time_ms) }
     }
 
     fn lead(clock: &mut LogClock, now: Duration, wall_ms: u64) {
@@ -466,12 +469,12 @@ mod tests {
         voter.hear(at(1000), word_after(7_000, 900));
         let told = voter.word(at(1000)).expect("it has heard");
         let mut clock = LogClock::default();
-        clock.believe(at(50), TimeWord { left_after: Some(at(30)), ..told });
+        clock.believe(at(50), TimeSample { left_after: Some(at(30)), ..told });
         let slack = clock.word(at(50)).and_then(|word| word.slack);
         assert_eq!(slack, Some(Duration::from_millis(122)));
         clock.believe(
             at(60),
-            TimeWord { slack: None, left_after: Some(at(55)), log_time_ms: 7_000 },
+            TimeSample { slack: None, left_after: Some(at(55)), log_time_ms: 7_000 },
         );
         let slack = clock.word(at(50)).and_then(|word| word.slack);
         assert_eq!(slack, Some(Duration::from_micros(122_040)), "it says nothing above");

@@ -15,31 +15,8 @@ use steadfast_core::base::coverage::{self, Mark};
 use super::Node;
 use super::io::Output;
 use super::ready::is_change;
-use crate::membership::{self, Goal, Listed, Roster};
-use crate::storage::Membership;
+use crate::membership::{self, Change, Goal, Listed, Membership, Roster};
 use crate::wire::{ConfChange, ConfChangeSingle};
-
-/// What an operator asks for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
-    /// A new node listens, and becomes what its goal says.
-    Add {
-        /// Its id, never used before.
-        id: u64,
-        /// What is known of it.
-        listed: Listed,
-    },
-    /// A learner is to become a voter.
-    Promote {
-        /// Its id.
-        id: u64,
-    },
-    /// A node goes. Its id is never used again.
-    Remove {
-        /// Its id.
-        id: u64,
-    },
-}
 
 type Single = (ConfChangeType, u64);
 

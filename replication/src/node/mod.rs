@@ -6,7 +6,7 @@
 //! `reads` read indexes and the lease, `ready` what raft puts out, `rejoin` how a node gets a lost log back, `repair` how it replaces a
 //! diverged state, `liveness` which gateways are given up, `time` log time and wall time, `transfer` leadership transfer.
 
-pub mod checkpoints;
+mod checkpoints;
 mod compaction;
 mod config;
 pub(crate) mod dedup;
@@ -25,7 +25,7 @@ mod read_rounds;
 mod reads;
 mod ready;
 mod rejoin;
-pub(crate) mod rejoin_state;
+mod rejoin_state;
 mod repair;
 mod time;
 mod transfer;
@@ -43,11 +43,10 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Op, Part};
 
 pub use config::{NodeConfig, NodeStart, Replayed};
-pub use membership::Change;
 
 use checkpoints::Checkpoints;
 use dedup::Sessions;
-use io::{Input, Output, TimeWord};
+use io::{Input, Output};
 use lease::{Abstention, Lease};
 use log_clock::LogClock;
 use membership::Changes;
@@ -57,9 +56,8 @@ use read_rounds::ReadRound;
 use rejoin_state::Rejoining;
 use wall_clocks::WallClocks;
 
-use crate::api::{PARCEL_BYTES_MAX, Role};
 use crate::membership::Roster;
-use crate::storage::SnapshotMeta;
+use crate::types::{PARCEL_BYTES_MAX, Role, SnapshotMeta, TimeSample};
 use crate::wire::RaftMessage;
 
 /// Largest entry that the leader forms of several parcels, and largest raft message of several entries.
@@ -434,7 +432,7 @@ impl Node {
         has_state && !self.is_rejoining() && !self.is_unfit_to_lead()
     }
 
-    fn peer(&mut self, now: Duration, message: RaftMessage, word: Option<TimeWord>) {
+    fn peer(&mut self, now: Duration, message: RaftMessage, word: Option<TimeSample>) {
         let Some(message) = message.into_raft() else { return };
         let is_beat = message.get_msg_type() == MessageType::MsgHeartbeat;
         if self.is_deaf()

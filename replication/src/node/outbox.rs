@@ -8,7 +8,7 @@ use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
-use crate::api::PROPOSAL_WINDOW_BYTES;
+use crate::types::PROPOSAL_WINDOW_BYTES;
 
 /// Ticks without progress after which everything is sent again.
 const RESEND_TICKS: u64 = 10;

@@ -7,11 +7,9 @@ use raft::StateRole;
 use raft::eraftpb::{self, MessageType};
 use steadfast_core::base::canary::{Canary, is_planted};
 
-use super::dedup::stamp_of;
 use super::io::Output;
 use super::{Node, Unpersisted};
-use crate::api::Committed;
-use crate::storage::HardState;
+use crate::types::{Committed, HardState, stamp_of};
 use crate::wire::{self, RaftMessage};
 
 impl Node {

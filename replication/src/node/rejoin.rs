@@ -7,9 +7,10 @@ use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
 use super::io::Output;
-use super::rejoin_state::{RejoinWord, Rejoining, Step};
-use crate::api::Role;
+use super::rejoin_state::{Rejoining, Step};
 use crate::membership::voters::Electorate;
+use crate::types::Role;
+use crate::wire::RejoinReply;
 
 /// Ticks between two questions, and those after which one that asks no more is taken to have all: some may get lost.
 const ASK_TICKS: u64 = 4;
@@ -93,7 +94,7 @@ impl Node {
             }
         }
         let electorate = Electorate::of(self.membership());
-        let word = RejoinWord { incarnation, term, leads_to, electorate };
+        let word = RejoinReply { incarnation, term, leads_to, electorate };
         self.outputs.push_back(Output::TellRejoin { to: from, word });
     }
 
@@ -103,7 +104,7 @@ impl Node {
     }
 
     /// A peer has answered.
-    pub(super) fn rejoin_told(&mut self, from: u64, word: &RejoinWord) {
+    pub(super) fn rejoin_told(&mut self, from: u64, word: &RejoinReply) {
         let Some(rejoining) = &mut self.rejoining else { return };
         let term = rejoining.hear(from, word);
         self.listen(term);

@@ -22,23 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use steadfast_core::base::canary::{Canary, is_planted};
 
 use crate::membership::voters::Electorate;
-
-/// What a voter tells a node that has lost its log.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct RejoinWord {
-    /// The asker's incarnation: what an earlier start was told counts for nothing.
-    #[prost(uint64, tag = "1")]
-    pub incarnation: u64,
-    /// Term of who says this.
-    #[prost(uint64, tag = "2")]
-    pub term: u64,
-    /// Where its log ends, if it leads and has forgotten what it believed of the asker; otherwise 0.
-    #[prost(uint64, tag = "3")]
-    pub leads_to: u64,
-    /// Who votes, as far as it knows.
-    #[prost(message, required, tag = "4")]
-    pub electorate: Electorate,
-}
+use crate::wire::RejoinReply;
 
 /// What a node that has lost its log had written down beside it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -131,7 +115,7 @@ impl Rejoining {
     }
 
     /// A voter has answered. The term to take on, once all have.
-    pub(crate) fn hear(&mut self, from: u64, word: &RejoinWord) -> Option<u64> {
+    pub(crate) fn hear(&mut self, from: u64, word: &RejoinReply) -> Option<u64> {
         if word.incarnation != self.incarnation || from == self.own {
             return None;
         }
@@ -219,13 +203,13 @@ mod tests {
         Electorate { version, voters: voters.to_vec(), outgoing: Vec::new() }
     }
 
-    fn word(incarnation: u64, term: u64, leads_to: u64, voters: &[u64]) -> RejoinWord {
-        RejoinWord { incarnation, term, leads_to, electorate: electorate(0, voters) }
+    fn word(incarnation: u64, term: u64, leads_to: u64, voters: &[u64]) -> RejoinReply {
+        RejoinReply { incarnation, term, leads_to, electorate: electorate(0, voters) }
     }
 
     /// A word of one that knows of a later change.
-    fn later(term: u64, version: u64, voters: &[u64]) -> RejoinWord {
-        RejoinWord { electorate: electorate(version, voters), ..word(9, term, 0, voters) }
+    fn later(term: u64, version: u64, voters: &[u64]) -> RejoinReply {
+        RejoinReply { electorate: electorate(version, voters), ..word(9, term, 0, voters) }
     }
 
     /// Node 1, which knows nothing but its name.
@@ -331,7 +315,7 @@ mod tests {
         rejoining.hear(4, &word(9, 4, 0, &[1, 4, 5]));
         rejoining.hear(5, &word(9, 4, 0, &[3, 4, 5]));
         let joint = Electorate { outgoing: vec![1, 2, 3], ..electorate(20, &[1, 4, 5]) };
-        let word = RejoinWord { electorate: joint, ..word(9, 4, 0, &[]) };
+        let word = RejoinReply { electorate: joint, ..word(9, 4, 0, &[]) };
         assert_eq!(rejoining.hear(3, &word), None, "they are most of the voters before");
         assert!(!rejoining.are_few());
     }

@@ -12,11 +12,9 @@ use raft::eraftpb::MessageType;
 use raft::{ProgressState, Storage as _};
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::checkpoints::{Checkpoint, ReportKind};
 use super::io::Output;
 use super::{COMMITTED_BYTES_MAX, Node, ready};
-use crate::api::{Committed, Role};
-use crate::storage::{LogEntry, SnapshotMeta};
+use crate::types::{Checkpoint, Committed, LogEntry, ReportKind, Role, SnapshotMeta};
 use crate::wire::{self, RaftMessage};
 
 /// The context of a snapshot message that carries a repair and is not meant for raft.

@@ -6,10 +6,11 @@ use std::time::Duration;
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::stamp::WallOffset;
 
-use super::dedup::{Sessions, stamp_of};
+use super::dedup::Sessions;
 use super::log_clock::LogClock;
 use super::wall_clocks::OwnClock;
 use super::{Node, NodeStart};
+use crate::types::stamp_of;
 
 impl Node {
     /// Log time as far as this node can tell, in microseconds.

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_planted};
 
-use super::io::ClockReading;
 use super::log_clock::{Estimate, SLEWED_MAX_US, micros};
+use crate::types::ClockReading;
 
 /// Clocks agree if they are no further apart than this.
 const AGREEMENT_US: i64 = 1_000_000;

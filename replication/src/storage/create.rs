@@ -6,14 +6,12 @@
 use std::io;
 
 use super::wal::segment::AppendError;
-use super::{
-    Doing, HardState, LogConfig, LogStore, Membership, NodeMeta, SnapshotMeta, StoreError, backup,
-    open, snapshot,
-};
-use crate::membership::Roster;
+use super::{Doing, LogConfig, LogStore, NodeMeta, StoreError, backup, open, snapshot};
 use crate::membership::bootstrap::Record;
 use crate::membership::voters::Electorate;
+use crate::membership::{Membership, Roster};
 use crate::ports::{Disk, File};
+use crate::types::{HardState, SnapshotMeta};
 
 /// The id of the new node: the default, so that it starts without flags.
 const NODE_ID: u64 = 1;

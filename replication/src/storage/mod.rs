@@ -4,15 +4,11 @@
 //! refuses with file and offset. Damage is never taken for the end of the log. An fsync error is final: the node stops.
 //! The file formats stand in `wal::record`, `snapshot` and `dir::meta`, and in docs/decisions/2026-11-22-log-format.md.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
 use steadfast_core::base::coverage::{self, Mark};
-
-use crate::membership::Roster;
 
 mod backup;
 mod check;
@@ -34,88 +30,10 @@ pub use salvage::{Position, Salvage};
 pub use snapshot::receive::{Arrival, Part, Verdict};
 pub use snapshot::worker::{PIECES_MAX, Piece, Reading, SnapshotWorker, WorkerLink, Workers};
 pub use wal::log_end::{LogEnd, recorded_end};
-pub use wal::reader::{Entries, EntryRange, Span};
+pub use wal::reader::{Entries, Span};
 pub use wal::segment::LogStore;
 pub use wal::syncer::Syncer;
 pub use wal::writer::{LogDone, LogRequest, write_loop};
-
-/// One log entry.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LogEntry {
-    /// Position; the first is 1.
-    pub index: u64,
-    /// Term of the leader that proposed it.
-    pub term: u64,
-    /// 0 normal, 1 and 2 membership changes (raft's numbers).
-    pub kind: u8,
-    /// The payload (`steadfast_core::entry`), or empty.
-    pub payload: Bytes,
-}
-
-/// Raft's hard state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct HardState {
-    /// Current term.
-    pub term: u64,
-    /// Who got this node's vote in that term; 0 = nobody.
-    pub vote: u64,
-    /// Commit index, a hint: it may lag behind.
-    pub commit: u64,
-}
-
-/// Who votes and who listens. While one set of voters takes over from another, both must agree (joint consensus, Raft thesis 4.3).
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Membership {
-    /// Voters, sorted.
-    pub voters: Vec<u64>,
-    /// Learners, sorted.
-    pub learners: Vec<u64>,
-    /// The voters before, while they still count as well; sorted.
-    pub outgoing: Vec<u64>,
-    /// Those of them that become learners afterwards; sorted.
-    pub learners_next: Vec<u64>,
-    /// What is known of all of them.
-    pub roster: Roster,
-}
-
-impl Membership {
-    /// Voters only, nothing else known.
-    pub fn of_voters(voters: &[u64]) -> Self {
-        Self { voters: voters.to_vec(), ..Self::default() }
-    }
-
-    /// Everybody who is in it, sorted.
-    pub fn ids(&self) -> Vec<u64> {
-        let all = [&self.voters, &self.learners, &self.outgoing, &self.learners_next];
-        let ids: BTreeSet<u64> = all.into_iter().flatten().copied().collect();
-        ids.into_iter().collect()
-    }
-
-    /// Whether two sets of voters count.
-    pub fn is_joint(&self) -> bool {
-        !self.outgoing.is_empty()
-    }
-
-    /// Whether this node is all there is: nobody else ever holds what it holds.
-    pub fn is_alone(&self, own: u64) -> bool {
-        self.voters == [own] && self.learners.is_empty() && !self.is_joint()
-    }
-}
-
-/// What a snapshot file is about.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct SnapshotMeta {
-    /// Index of the state.
-    pub index: u64,
-    /// Term of that entry.
-    pub term: u64,
-    /// Membership at that index.
-    pub membership: Membership,
-    /// Bytes of the state.
-    pub bytes: u64,
-    /// CRC-32 of the state's bytes.
-    pub checksum: u32,
-}
 
 /// When an append is reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -307,31 +225,4 @@ impl<T> Doing<T> for io::Result<T> {
 /// Whether an error means that there is no room.
 fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
-/// A cursor over bytes that are checked as they are read; `None` means that they end too early.
-pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
-
-impl<'a> Reader<'a> {
-    pub(crate) fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (head, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(head)
-    }
-
-    pub(crate) fn u8(&mut self) -> Option<u8> {
-        self.take(1)?.first().copied()
-    }
-
-    pub(crate) fn u32(&mut self) -> Option<u32> {
-        self.take(4)?.try_into().ok().map(u32::from_le_bytes)
-    }
-
-    pub(crate) fn u64(&mut self) -> Option<u64> {
-        self.take(8)?.try_into().ok().map(u64::from_le_bytes)
-    }
-
-    pub(crate) fn u128(&mut self) -> Option<u128> {
-        self.take(16)?.try_into().ok().map(u128::from_le_bytes)
-    }
 }

@@ -29,8 +29,9 @@ use super::wal::record::{
     ALIGNMENT, HEADER_BYTES, Place, Prologue, SegmentHeader, decode_head, next_group,
 };
 use super::wal::segment::{Active, LogStore, SPARE, SegmentFacts, segment_name, segment_of};
-use super::{Damage, Doing, HardState, LogConfig, LogEntry, SnapshotMeta, StoreError, snapshot};
+use super::{Damage, Doing, LogConfig, StoreError, snapshot};
 use crate::ports::{Disk, File};
+use crate::types::{HardState, LogEntry, SnapshotMeta};
 
 /// Written again at once, of what nothing says was durable.
 const PIECE_BYTES: usize = 256 << 10;
@@ -689,8 +690,9 @@ pub fn example(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::Membership;
+    use crate::storage::example;
     use crate::storage::wal::record::SECTOR_BYTES;
-    use crate::storage::{Membership, example};
 
     /// The files of a log of thirty entries in small segments, with a snapshot of entry 20 beside it.
     fn files() -> BTreeMap<String, Vec<u8>> {

@@ -6,8 +6,8 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::InitialList;
-use crate::membership::Roster;
-use crate::membership::bootstrap::{Exclusion, Heard, Member, Record, removed};
+use crate::membership::bootstrap::{Exclusion, Heard, Record, removed};
+use crate::membership::{Member, Roster};
 
 /// Version of frames and messages.
 pub const PROTOCOL: u32 = 9;

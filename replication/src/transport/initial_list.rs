@@ -3,8 +3,8 @@
 use std::fmt;
 
 use super::handshake::Place;
-use crate::membership::HOST_BYTES_MAX;
-use crate::membership::bootstrap::{Claim, Member};
+use crate::membership::bootstrap::Claim;
+use crate::membership::{HOST_BYTES_MAX, Member};
 
 /// A message shows no more members of a list than this.
 const SHOWN_MAX: usize = 32;

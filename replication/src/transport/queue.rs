@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::membership::bootstrap::Member;
+use crate::membership::Member;
 use crate::wire::PeerFrame;
 
 /// Frames and bytes of a lane; beyond them the newest frames are dropped, and raft or the outbox sends again.

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use steadfast_replication::api::StateHealth::{self, Disputed, Diverged, Healthy};
 use steadfast_replication::api::{Intake, MembershipChange};
 use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::membership::Goal;
-use steadfast_replication::node::checkpoints::Checkpoint;
 use steadfast_replication::storage;
 use steadfast_replication::storage::memory::MemoryDisk;
+use steadfast_replication::types::Checkpoint;
+use steadfast_replication::types::StateHealth::{self, Disputed, Diverged, Healthy};
 use tokio::time::sleep;
 
 use crate::members::{add, is_listed, newcomer};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use steadfast_core::entry::{self, Part};
-use steadfast_replication::membership::{Goal, Listed};
+use steadfast_replication::membership::{Change, Goal, Listed, Membership};
 use steadfast_replication::node::io::{Input, Output};
-use steadfast_replication::node::{Change, Node, NodeConfig, NodeStart};
-use steadfast_replication::storage::{HardState, Membership, SnapshotMeta};
+use steadfast_replication::node::{Node, NodeConfig, NodeStart};
+use steadfast_replication::types::{HardState, SnapshotMeta};
 
 use crate::world::{node_config, turn};
 

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use steadfast_core::entry::{self, Op};
-use steadfast_replication::api::Role;
-use steadfast_replication::membership::Listed;
+use steadfast_replication::membership::{Change, Listed, Membership};
 use steadfast_replication::node::io::{Input, Output};
-use steadfast_replication::node::{Change, Node, NodeConfig, NodeStart};
-use steadfast_replication::storage::{HardState, Membership};
+use steadfast_replication::node::{Node, NodeConfig, NodeStart};
+use steadfast_replication::types::{HardState, Role};
 use steadfast_replication::wire::RaftMessage;
 
 use crate::world::node_config;

@@ -12,10 +12,12 @@ use bytes::Bytes;
 use disk::Disk;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
-use steadfast_replication::api::{Committed, Role};
+use steadfast_replication::membership::Membership;
 use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{Node, NodeConfig, NodeStart};
-use steadfast_replication::storage::{EntryRange, HardState, LogEntry, Membership, SnapshotMeta};
+use steadfast_replication::types::{
+    Committed, EntryRange, HardState, LogEntry, Role, SnapshotMeta,
+};
 use steadfast_replication::wire::{self, RaftMessage};
 
 use crate::world::{Machine, node_config, turn};

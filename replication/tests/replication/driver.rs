@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use steadfast_core::entry::{self, Part};
-use steadfast_replication::api::{Intake, PARCEL_BYTES_MAX};
+use steadfast_replication::api::Intake;
 use steadfast_replication::ports::Disk as _;
 use steadfast_replication::storage::memory::{Failure, MemoryDisk};
+use steadfast_replication::types::PARCEL_BYTES_MAX;
 use steadfast_replication::{driver, storage};
 use tokio::time::sleep;
 

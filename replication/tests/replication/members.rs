@@ -5,13 +5,13 @@ use std::time::Duration;
 use raft::eraftpb::MessageType;
 use steadfast_replication::api::{Intake, MembershipChange};
 use steadfast_replication::driver::ReplicationConfig;
-use steadfast_replication::membership::bootstrap::Member;
-use steadfast_replication::membership::{Goal, Listed, Roster};
+use steadfast_replication::membership::{Change, Goal, Listed, Member, Membership, Roster};
 use steadfast_replication::node::io::{Input, Output};
-use steadfast_replication::node::{Change, Node, NodeStart};
+use steadfast_replication::node::{Node, NodeStart};
 use steadfast_replication::ports::Disk as _;
 use steadfast_replication::storage::memory::MemoryDisk;
-use steadfast_replication::storage::{self, HardState, Membership};
+use steadfast_replication::storage::{self};
+use steadfast_replication::types::HardState;
 use steadfast_replication::wire::RaftMessage;
 
 use crate::world::{MemoryNet, Running, THREE, config, node_config, run, start_three, wait_for};

@@ -22,9 +22,10 @@ use proptest::prelude::*;
 use steadfast_replication::driver::OpenError;
 use steadfast_replication::storage::memory::{Failure, MemoryDisk};
 use steadfast_replication::storage::{
-    Fsync, HardState, LogConfig, LogDone, LogRequest, NodeMeta, Recovered, StoreError, open,
+    Fsync, LogConfig, LogDone, LogRequest, NodeMeta, Recovered, StoreError, open,
     recover_from_bytes,
 };
+use steadfast_replication::types::HardState;
 use tokio::time::timeout;
 use world::{
     Draw, LogState, Op, SMALL, World, entry, from_files, look, meta, read_again, run,

@@ -7,16 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use log::snapshots_of;
 use prost::Message as _;
-use steadfast_replication::membership::Roster;
-use steadfast_replication::membership::bootstrap::{Exclusion, Heard, Member, Record};
+use steadfast_replication::membership::bootstrap::{Exclusion, Heard, Record};
+use steadfast_replication::membership::{Member, Membership, Roster};
 use steadfast_replication::ports::{Clock, Net};
 use steadfast_replication::secret::Random;
-use steadfast_replication::storage::{Membership, PIECES_MAX, Reading, SnapshotMeta};
+use steadfast_replication::storage::{PIECES_MAX, Reading};
 use steadfast_replication::transport::auth::{self, Outcome};
 use steadfast_replication::transport::frame::{self, FRAME_BYTES_MAX, GREETING_BYTES_MAX};
 use steadfast_replication::transport::{
     Admission, Hello, Identity, Links, PeerEvent, Purpose, Welcome,
 };
+use steadfast_replication::types::SnapshotMeta;
 use steadfast_replication::wire::{PeerFrame, RaftMessage, Snapshot, SnapshotMetadata};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};

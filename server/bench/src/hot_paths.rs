@@ -11,7 +11,8 @@ use steadfast_core::entry::{
 };
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
 use steadfast_core::state::settings::Settings;
-use steadfast_replication::storage::{LogConfig, LogEntry, NodeMeta, example};
+use steadfast_replication::storage::{LogConfig, NodeMeta, example};
+use steadfast_replication::types::LogEntry;
 use steadfast_server::os::SpillingAllocator;
 use steadfast_server::replica::sandbox::LuaSurroundings;
 use steadfast_server::resp::{Decoded, Decoder, Limits, Protocol, encode, encode_command};

@@ -4,7 +4,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use steadfast_replication::membership::bootstrap::Member;
+use steadfast_replication::membership::Member;
 use steadfast_server::config::{address, parse_cluster};
 
 use super::discovery::{self, Leader, Report};

@@ -6,8 +6,7 @@ use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
 use steadfast_replication::api::{KnownMember, MembershipChange};
-use steadfast_replication::membership::bootstrap::Member;
-use steadfast_replication::membership::{Goal, HOST_BYTES_MAX};
+use steadfast_replication::membership::{Goal, HOST_BYTES_MAX, Member};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;

@@ -4,7 +4,8 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
-use steadfast_replication::api::{KnownMember, Role};
+use steadfast_replication::api::KnownMember;
+use steadfast_replication::types::Role;
 
 use super::LocalHandler::{self, Plain};
 use super::{LocalOutcome, NodeFacts};

@@ -31,11 +31,12 @@ use steadfast_core::acl::Users;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::machine::SEMANTICS_LEVEL;
 use steadfast_core::state::settings::{self, Settings};
-use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, PARCEL_BYTES_MAX};
+use steadfast_replication::api::CHANNEL_MESSAGES_MAX;
 use steadfast_replication::driver::ReplicationConfig;
-use steadfast_replication::membership::bootstrap::Member;
+use steadfast_replication::membership::Member;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::{Fsync, LogConfig};
+use steadfast_replication::types::PARCEL_BYTES_MAX;
 
 pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, all as directives};

@@ -605,7 +605,7 @@ pub(super) fn name_of<T: Copy + PartialEq>(all: &[(&'static str, T)], value: T) 
 }
 
 fn show_members(config: &Config) -> String {
-    let one = |member: &steadfast_replication::membership::bootstrap::Member| {
+    let one = |member: &steadfast_replication::membership::Member| {
         format!("{}={}:{}", member.id, member.host, member.port)
     };
     config.members.iter().map(one).collect::<Vec<_>>().join(",")

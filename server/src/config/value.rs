@@ -3,8 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use steadfast_replication::membership::HOST_BYTES_MAX;
-use steadfast_replication::membership::bootstrap::Member;
+use steadfast_replication::membership::{HOST_BYTES_MAX, Member};
 
 /// An amount of memory as Redis writes it: `256mb`.
 pub fn parse_memory(text: &str) -> Option<u64> {

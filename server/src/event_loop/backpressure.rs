@@ -9,8 +9,8 @@ use std::time::Duration;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry;
-use steadfast_replication::api::PROPOSAL_WINDOW_BYTES;
 use steadfast_replication::ports::Clock;
+use steadfast_replication::types::PROPOSAL_WINDOW_BYTES;
 
 use super::Shell;
 use crate::client::session::Consistency;

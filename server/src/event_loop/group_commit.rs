@@ -4,8 +4,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_replication::api::PARCEL_BYTES_MAX;
 use steadfast_replication::ports::Clock;
+use steadfast_replication::types::PARCEL_BYTES_MAX;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 

@@ -29,12 +29,10 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry;
 use steadfast_core::machine::{ReadOutcome, StateMachine, WatchOutcome};
-use steadfast_replication::api::{
-    Committed, Intake, Outlet, PARCELS_INFLIGHT_BYTES_MAX, Role, StateHealth, Status,
-};
-use steadfast_replication::node::checkpoints::{Checkpoint, is_checkpoint};
+use steadfast_replication::api::{Intake, Outlet, PARCELS_INFLIGHT_BYTES_MAX, Status};
 use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::Piece;
+use steadfast_replication::types::{Checkpoint, Committed, Role, StateHealth, is_checkpoint};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use steadfast_core::commands::REDIS_VERSION;
-use steadfast_replication::api::{KnownMember, Role, StateHealth};
+use steadfast_replication::api::KnownMember;
+use steadfast_replication::types::{Role, StateHealth};
 
 use super::topology::{self, ReportedRole};
 use super::{Asked, Fields, Value};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use steadfast_replication::api::StateHealth;
+use steadfast_replication::types::StateHealth;
 
 use super::{Asked, Fields, Value};
 

@@ -3,7 +3,8 @@
 //! reads and writes all the same: whoever follows these answers saves a hop, and whoever does not misses nothing.
 
 use steadfast_core::base::canary::{Canary, is_planted};
-use steadfast_replication::api::{KnownMember, Role, Status};
+use steadfast_replication::api::{KnownMember, Status};
+use steadfast_replication::types::Role;
 
 use crate::client::session::{Address, Ends, Session};
 use crate::commands::NodeFacts;

@@ -9,8 +9,8 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::Flags;
-use steadfast_replication::api::StateHealth;
 use steadfast_replication::ports::Clock;
+use steadfast_replication::types::StateHealth;
 
 use crate::commands::Found;
 use crate::errors;

@@ -10,8 +10,9 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, By};
 use steadfast_core::state::eviction::{MAKE_ROOM, REMOVED, Victim, words};
-use steadfast_replication::api::{Intake, Role};
+use steadfast_replication::api::Intake;
 use steadfast_replication::ports::Clock;
+use steadfast_replication::types::Role;
 
 use crate::event_loop::Shell;
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::entry::{self, Part};
-use steadfast_replication::api::PARCEL_BYTES_MAX;
+use steadfast_replication::types::PARCEL_BYTES_MAX;
 
 /// Room for requests that stays when they have gone: a huge one leaves no huge buffer behind.
 const OPEN_BYTES_KEPT: usize = 8 * PARCEL_BYTES_MAX;

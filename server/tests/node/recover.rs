@@ -8,7 +8,8 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
 use steadfast_core::state::settings::Settings;
 use steadfast_replication::membership::bootstrap::Record;
-use steadfast_replication::storage::{LogConfig, LogEntry, NodeMeta, example};
+use steadfast_replication::storage::{LogConfig, NodeMeta, example};
+use steadfast_replication::types::LogEntry;
 
 use crate::harness::{Client, Node, TempDir, refusal, said, steadfast, wait_for};
 use crate::three_nodes::Cluster;

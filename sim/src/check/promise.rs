@@ -246,7 +246,7 @@ fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use steadfast_replication::storage::{HardState, LogEntry};
+    use steadfast_replication::types::{HardState, LogEntry};
     use steadfast_replication::wire::{Entry, RaftMessage};
 
     fn frame(msg_type: i32, term: u64, index: u64) -> Vec<u8> {

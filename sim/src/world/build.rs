@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use prost::Message as _;
 use steadfast_core::machine::SEMANTICS_LEVEL;
-use steadfast_replication::membership::bootstrap::Member;
+use steadfast_replication::membership::Member;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::wire::PeerFrame;
 use steadfast_server::config::{Config, ServerMode};

@@ -6,7 +6,7 @@ use steadfast_core::base::coverage::{self, Mark};
 
 use crate::node::Node;
 use crate::node::io::Output;
-use crate::storage::LogEntry;
+use crate::types::LogEntry;
 
 impl Node {
     /// Whether as much waits to be applied as this node may hold. Only what is committed counts: it is applied whatever comes, and then

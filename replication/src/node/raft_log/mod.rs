@@ -14,7 +14,8 @@ use steadfast_core::base::coverage::{self, Mark};
 use on_disk::OnDisk;
 
 use super::Replayed;
-use crate::storage::{EntryRange, LogEntry, Membership, SnapshotMeta};
+use crate::membership::Membership;
+use crate::types::{EntryRange, LogEntry, SnapshotMeta};
 use crate::wire;
 
 /// Entries above `base`, the facts of `base` itself, and what lies on the disk up to there.
@@ -39,7 +40,7 @@ pub(crate) struct LogView {
 
 impl LogView {
     pub(crate) fn new(
-        hard_state: crate::storage::HardState,
+        hard_state: crate::types::HardState,
         membership: Membership,
         snapshot: Option<SnapshotMeta>,
         replayed: Option<Replayed>,

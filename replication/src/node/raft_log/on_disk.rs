@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use raft::eraftpb::Entry;
 
 use super::that_fit;
-use crate::storage::EntryRange;
+use crate::types::EntryRange;
 
 /// Payload after which a stretch of entries ends whose bytes are counted together.
 const STRETCH_BYTES: u64 = 16 << 10;

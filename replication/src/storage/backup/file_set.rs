@@ -15,12 +15,13 @@
 use std::collections::BTreeSet;
 
 use super::Origin;
+use crate::codec::Reader;
 use crate::ports::{Disk, File};
 use crate::storage::dir::meta::{self, NodeMeta};
 use crate::storage::dir::{birth_of, read_front, read_whole, remove_if_there};
 use crate::storage::wal::record::{HEADER_BYTES, SegmentHeader};
 use crate::storage::wal::segment::segment_of;
-use crate::storage::{Doing, Reader, StoreError, backup, snapshot};
+use crate::storage::{Doing, StoreError, backup, snapshot};
 
 const MAGIC: &[u8; 8] = b"SFADOP\0\x01";
 const PREFIX: &str = "adopted-";

@@ -12,7 +12,8 @@ pub(super) mod isolation;
 pub(super) mod partial_log;
 
 use super::dir::{birth_of, read_whole, remove_if_there};
-use super::{Copies, Doing, Reader, StoreError};
+use super::{Copies, Doing, StoreError};
+use crate::codec::Reader;
 use crate::ports::{Disk, File};
 
 const MAGIC: &[u8; 8] = b"SFORIG\0\x02";

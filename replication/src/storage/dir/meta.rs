@@ -12,12 +12,13 @@ use prost::Message as _;
 use steadfast_core::base::canary::{Canary, is_planted};
 
 use super::{birth_of, read_whole, remove_if_there};
+use crate::codec::Reader;
 use crate::membership::Roster;
 use crate::membership::voters::Electorate;
-use crate::node::checkpoints::Checkpoint;
 use crate::ports::{Disk, File};
 use crate::secret::ClusterSecret;
-use crate::storage::{Doing, Reader, StoreError};
+use crate::storage::{Doing, StoreError};
+use crate::types::Checkpoint;
 
 const MAGIC: &[u8; 8] = b"SFMETA\0\x05";
 pub(in crate::storage) const NAME: &str = "meta";

@@ -21,10 +21,11 @@ use super::wal::log_end::{self, LogEnd};
 use super::wal::reader::SpanReader;
 use super::wal::record::{HEADER_BYTES, SegmentHeader};
 use super::wal::segment::segment_of;
-use super::{Doing, LogEntry, NodeMeta, Origin, Rejoin, SnapshotMeta, StoreError, snapshot};
+use super::{Doing, NodeMeta, Origin, Rejoin, StoreError, snapshot};
 use crate::membership::bootstrap::Record;
 use crate::membership::voters::Electorate;
 use crate::ports::Disk;
+use crate::types::{LogEntry, SnapshotMeta};
 use crate::wire::ConfChange;
 
 /// An entry of the log. The order is Raft's: the log with the greater last position is more up to date.

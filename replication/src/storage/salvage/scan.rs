@@ -8,14 +8,14 @@ use bytes::Bytes;
 use steadfast_core::base::stamp::Stamp;
 
 use super::Position;
-use crate::node::dedup::stamp_of;
 use crate::ports::{Disk, File};
 use crate::storage::dir::read_front;
 use crate::storage::wal::record::{
     ALIGNMENT, Group, HEADER_BYTES, Place, SegmentHeader, decode_group, decode_head, next_group,
 };
 use crate::storage::wal::segment::segment_name;
-use crate::storage::{Doing, EntryRange, LogEntry, Span, StoreError};
+use crate::storage::{Doing, Span, StoreError};
+use crate::types::{EntryRange, LogEntry, stamp_of};
 
 /// Where consecutive records begin: segment, group number and offset.
 type Location = (u64, u64, u64);

@@ -14,9 +14,11 @@ use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_planted};
 
 use super::dir::{birth_of, check_length, read_front, read_part, remove_if_there};
-use super::{Doing, Membership, Reader, SnapshotMeta, StoreError};
-use crate::membership::Roster;
+use super::{Doing, StoreError};
+use crate::codec::Reader;
+use crate::membership::{Membership, Roster};
 use crate::ports::{Disk, File};
+use crate::types::SnapshotMeta;
 
 const MAGIC: &[u8; 8] = b"SFSNAP\0\x03";
 const MEMBERS_MAX: u32 = 1024;

@@ -7,7 +7,8 @@ use tokio::task::yield_now;
 
 use super::worker::StateFile;
 use crate::ports::File;
-use crate::storage::{Doing, SnapshotMeta, StoreError};
+use crate::storage::{Doing, StoreError};
+use crate::types::SnapshotMeta;
 
 /// Bytes after which the file is synced: a log on the same disk is held up by no more at a time.
 const SYNCED_EVERY_BYTES: usize = 512 << 10;

@@ -20,7 +20,8 @@ use crate::storage::dir::{gone_name, read_from, remove_if_there};
 use crate::storage::scrub::{Part, Scrub};
 use crate::storage::wal::reader::SpanReader;
 use crate::storage::wal::syncer::{Syncer, Task};
-use crate::storage::{Doing, LogEntry, SnapshotMeta, StoreError, snapshot};
+use crate::storage::{Doing, StoreError, snapshot};
+use crate::types::{LogEntry, SnapshotMeta};
 
 /// Pieces of a state that may be on their way.
 pub const PIECES_MAX: usize = 4;

@@ -15,11 +15,12 @@ use steadfast_core::base::canary::{Canary, is_planted};
 
 use super::record::{HEADER_BYTES, Place, SECTOR_BYTES, SegmentHeader};
 use super::segment::{segment_name, segment_of};
+use crate::codec::Reader;
 use crate::ports::{Disk, File};
 use crate::storage::backup::{self, Origin};
 use crate::storage::dir::{birth_of, read_front, read_part, remove_if_there, reserve};
 use crate::storage::recovery::{Scan, scan_segment};
-use crate::storage::{Doing, NodeMeta, Reader, StoreError, is_no_space, snapshot};
+use crate::storage::{Doing, NodeMeta, StoreError, is_no_space, snapshot};
 
 const MAGIC: &[u8; 8] = b"SFEND\0\0\x01";
 pub(in crate::storage) const NAME: &str = "end-of-log";

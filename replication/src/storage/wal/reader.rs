@@ -12,7 +12,8 @@ use super::record::{
 use super::segment::{SegmentFacts, segment_name};
 use crate::ports::{Disk, File};
 use crate::storage::dir::read_from;
-use crate::storage::{Doing, LogEntry, StoreError};
+use crate::storage::{Doing, StoreError};
+use crate::types::{EntryRange, LogEntry};
 
 /// Read of a segment at once, if no record is longer.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -48,17 +49,6 @@ pub(in crate::storage) struct Waymark {
     pub(in crate::storage) offset: u64,
     /// The first entry in it.
     pub(in crate::storage) index: u64,
-}
-
-/// Entries that follow one on the other.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EntryRange {
-    /// The first one.
-    pub first: u64,
-    /// The last one.
-    pub last: u64,
-    /// The first of each term.
-    pub terms: VecDeque<(u64, u64)>,
 }
 
 /// Entries of a log that follow one on the other, and where to look for them.
@@ -288,7 +278,8 @@ impl<F: File> Segment<F> {
 mod tests {
     use super::*;
     use crate::storage::memory::{MemoryDisk, at_once};
-    use crate::storage::{HardState, LogConfig, NodeMeta, open};
+    use crate::storage::{LogConfig, NodeMeta, open};
+    use crate::types::HardState;
 
     /// Whatever the size of records, and whatever was replaced: what is read again is the log.
     #[test]

@@ -26,7 +26,8 @@
 use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_planted};
 
-use crate::storage::{HardState, LogEntry, Reader};
+use crate::codec::Reader;
+use crate::types::{HardState, LogEntry};
 
 pub(in crate::storage) const HEADER_BYTES: u64 = 64;
 pub(in crate::storage) const RECORD_HEAD_BYTES: usize = 40;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::log_end::{EndFile, Position};
 use super::preallocate::{Fill, Filled, Spare};
-use super::reader::{Entries, EntryRange, Span, SpanReader};
+use super::reader::{Entries, Span, SpanReader};
 use super::record::{
     HEADER_BYTES, Place, Prologue, SECTOR_BYTES, SegmentHeader, encode_group, group_bytes,
 };
@@ -31,9 +31,8 @@ use crate::storage::snapshot;
 use crate::storage::snapshot::worker::{
     self, Job, Load, PIECES_MAX, Reading, StateFile, WorkerLink, Workers,
 };
-use crate::storage::{
-    Doing, Fsync, HardState, LogConfig, LogEntry, NodeMeta, SnapshotMeta, StoreError,
-};
+use crate::storage::{Doing, Fsync, LogConfig, NodeMeta, StoreError};
+use crate::types::{EntryRange, HardState, LogEntry, SnapshotMeta};
 
 /// A larger buffer than this is given back after use.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;

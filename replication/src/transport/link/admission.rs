@@ -8,7 +8,8 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{Links, PeerEvent, Shared};
-use crate::membership::bootstrap::{Claim, Heard, Member};
+use crate::membership::Member;
+use crate::membership::bootstrap::{Claim, Heard};
 use crate::ports::Net;
 use crate::secret::{ClusterSecret, HOW_TO_PROVIDE, Random};
 use crate::transport::auth::{self, Bootstrap, Challenge, Outcome};

@@ -26,11 +26,12 @@ use snapshot::{Arriving, Failing, Transfers};
 use super::frame::{self, FRAME_BYTES_MAX, GREETING_BYTES_MAX, Incoming, invalid, within};
 use super::handshake::{Held, Hello, Identity, Purpose, Welcome};
 use super::queue::{Monotonic, Queue, Waiting};
-use crate::membership::Roster;
-use crate::membership::bootstrap::{Claim, Heard, Member};
+use crate::membership::bootstrap::{Claim, Heard};
+use crate::membership::{Member, Roster};
 use crate::ports::{Clock, Net};
 use crate::secret::ClusterSecret;
-use crate::storage::{Arrival, SnapshotMeta};
+use crate::storage::Arrival;
+use crate::types::SnapshotMeta;
 use crate::wire::{PeerFrame, RaftMessage};
 
 /// Written at once, if that much waits. No message of raft waits longer than such a write and one frame take.

@@ -23,12 +23,12 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
 use super::{Links, PeerEvent, RECONNECT_FIRST, Shared, greet};
-use crate::membership::Roster;
-use crate::membership::bootstrap::Member;
+use crate::membership::{Member, Membership, Roster};
 use crate::ports::Net;
-use crate::storage::{Arrival, Membership, PIECES_MAX, Part, Reading, SnapshotMeta, Verdict};
+use crate::storage::{Arrival, PIECES_MAX, Part, Reading, Verdict};
 use crate::transport::frame::{self, FRAME_BYTES_MAX, Incoming, invalid};
 use crate::transport::handshake::{Held, Purpose};
+use crate::types::SnapshotMeta;
 use crate::wire::{RaftMessage, SnapshotMetadata};
 
 const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(10);

@@ -1,7 +1,7 @@
 //! What a node's disk does with what it is asked for, and what it holds for good.
 
 use bytes::Bytes;
-use steadfast_replication::storage::{EntryRange, HardState, LogEntry, SnapshotMeta};
+use steadfast_replication::types::{EntryRange, HardState, LogEntry, SnapshotMeta};
 
 /// Entries that are read at once.
 const READ_MAX: u64 = 5;

@@ -5,8 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_replication::ports::{Disk, File};
+use steadfast_replication::storage::Recovered;
 use steadfast_replication::storage::memory::{Failure, MemoryDisk, MemoryFile};
-use steadfast_replication::storage::{HardState, LogEntry, Recovered};
+use steadfast_replication::types::{HardState, LogEntry};
 use tokio::time::Instant;
 
 use super::world::{Draw, LogState, Op, SMALL, World, from_files, look, run};

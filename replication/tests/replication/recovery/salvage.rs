@@ -2,7 +2,8 @@
 
 use prost::Message as _;
 use steadfast_replication::membership::bootstrap::Record;
-use steadfast_replication::storage::{LogEntry, Position, Salvage, create, example};
+use steadfast_replication::storage::{Position, Salvage, create, example};
+use steadfast_replication::types::LogEntry;
 use steadfast_replication::wire::{ConfChange, ConfChangeSingle};
 
 use super::world::state_bytes;

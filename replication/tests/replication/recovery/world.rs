@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use steadfast_replication::membership::Membership;
 use steadfast_replication::membership::voters::Electorate;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{
-    Arrival, Copies, Damage, Fsync, HardState, LogConfig, LogDone, LogEntry, LogRequest, LogStore,
-    Membership, NodeMeta, PIECES_MAX, Part, Piece, Recovered, Rejoin, SnapshotMeta, StoreError,
-    Verdict, open, write_loop,
+    Arrival, Copies, Damage, Fsync, LogConfig, LogDone, LogRequest, LogStore, NodeMeta, PIECES_MAX,
+    Part, Piece, Recovered, Rejoin, StoreError, Verdict, open, write_loop,
 };
+use steadfast_replication::types::{HardState, LogEntry, SnapshotMeta};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 

@@ -10,8 +10,9 @@ pub(super) mod redis;
 
 use std::sync::Arc;
 
-use steadfast_replication::api::{StateHealth, Status};
+use steadfast_replication::api::Status;
 use steadfast_replication::ports::Clock;
+use steadfast_replication::types::StateHealth;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::event_loop::{SharedShell, Shell};

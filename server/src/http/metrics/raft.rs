@@ -2,8 +2,9 @@
 //! publishes, also while the event loop is busy.
 
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_replication::api::{Role, StateHealth, Status};
+use steadfast_replication::api::Status;
 use steadfast_replication::ports::Clock;
+use steadfast_replication::types::{Role, StateHealth};
 
 use super::Report;
 use super::exposition::{Families, Kind};

@@ -14,7 +14,7 @@ use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::reader::{EntryRange, SpanReader};
+use super::reader::SpanReader;
 use super::segment::{AppendError, LogStore};
 use super::syncer::Task;
 use crate::ports::Disk;
@@ -22,7 +22,8 @@ use crate::storage::dir::obsolete::Needless;
 use crate::storage::scrub::Part;
 use crate::storage::snapshot::receive::Arrival;
 use crate::storage::snapshot::worker::{self, Done, Job, Piece, Reading, WorkerLink};
-use crate::storage::{Fsync, HardState, LogEntry, NodeMeta, SnapshotMeta, StoreError};
+use crate::storage::{Fsync, NodeMeta, StoreError};
+use crate::types::{EntryRange, HardState, LogEntry, SnapshotMeta};
 
 /// How long the log may lie still before a record is added that says how far it was durable: with it, damage to the last
 /// data record is told from a torn write.

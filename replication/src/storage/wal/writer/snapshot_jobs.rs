@@ -15,8 +15,8 @@ use crate::storage::snapshot::receive::{self, Arrival, Receive, Received, Verdic
 use crate::storage::snapshot::worker::{
     Job, Loaded, Piece, Publish, Published, Reading, Save, Saved, StateFile,
 };
-use crate::storage::wal::reader::EntryRange;
-use crate::storage::{Doing, LogEntry, SnapshotMeta, StoreError};
+use crate::storage::{Doing, StoreError};
+use crate::types::{EntryRange, LogEntry, SnapshotMeta};
 
 impl<D: Disk> Writer<D> {
     /// An own snapshot begins to be written. What the encoder hands over goes into the file beside this loop.
