@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_core::base::stamp::Stamp;
 
-pub use super::rejoin_state::Known;
+pub use super::rejoin::Known;
 
 use crate::membership::Change;
 use crate::types::{

@@ -6,7 +6,6 @@
 //! `reads` read indexes and the lease, `ready` what raft puts out, `rejoin` how a node gets a lost log back, `repair` how it replaces a
 //! diverged state, `liveness` which gateways are given up, `time` log time and wall time, `transfer` leadership transfer.
 
-mod checkpoints;
 mod compaction;
 mod config;
 pub(crate) mod dedup;
@@ -21,11 +20,9 @@ mod marks;
 mod membership;
 mod outbox;
 mod raft_log;
-mod read_rounds;
 mod reads;
 mod ready;
 mod rejoin;
-mod rejoin_state;
 mod repair;
 mod time;
 mod transfer;
@@ -44,16 +41,16 @@ use steadfast_core::entry::{self, Op, Part};
 
 pub use config::{NodeConfig, NodeStart, Replayed};
 
-use checkpoints::Checkpoints;
 use dedup::Sessions;
+use digest_check::Checkpoints;
 use io::{Input, Output};
 use lease::{Abstention, Lease};
 use log_clock::LogClock;
 use membership::Changes;
 use outbox::Outbox;
 use raft_log::LogView;
-use read_rounds::ReadRound;
-use rejoin_state::Rejoining;
+use reads::ReadRound;
+use rejoin::Rejoining;
 use wall_clocks::WallClocks;
 
 use crate::membership::Roster;

@@ -60,7 +60,7 @@ pub enum Rejoin {
     Due = 1,
     /// It is being set aside (`set_aside`).
     SettingAside = 2,
-    /// It began anew, and the node has not yet got back from its peers what it lacks (`crate::node::rejoin_state`).
+    /// It began anew, and the node has not yet got back from its peers what it lacks (`node/rejoin.rs`).
     UnderWay = 3,
 }
 
