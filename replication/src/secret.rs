@@ -21,18 +21,29 @@ pub struct ClusterSecret {
     keys: Vec<Key>,
 }
 
+/// Why a text is not a cluster secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SecretError {
+    /// The text has no value.
+    #[error("it is empty")]
+    Empty,
+    /// The text has more values than a rotation needs.
+    #[error("it has more than two lines")]
+    TooManyLines,
+}
+
 impl ClusterSecret {
     /// Reads one value per line. A value of 64 hexadecimal digits is the key itself, and the key of any other value is its SHA-256.
     ///
     /// # Errors
     /// The text has no value, or more than two. The message does not quote it.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
+    pub fn parse(text: &str) -> Result<Self, SecretError> {
         let values = text.lines().map(str::trim).filter(|value| !value.is_empty());
         let keys: Vec<Key> = values.map(key_of).collect();
         match keys.len() {
-            0 => Err("it is empty"),
+            0 => Err(SecretError::Empty),
             1..=VALUES_MAX => Ok(Self { keys }),
-            _ => Err("it has more than two lines"),
+            _ => Err(SecretError::TooManyLines),
         }
     }
 

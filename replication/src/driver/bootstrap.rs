@@ -5,7 +5,7 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{Driver, HEARD_FOR, members, open};
-use crate::api::{Intake, Status};
+use crate::api::{FatalError, Intake, Status};
 use crate::membership::Roster;
 use crate::membership::bootstrap::{Forming, Record, Verdict};
 use crate::membership::voters::Electorate;
@@ -21,7 +21,7 @@ impl Driver {
         peer_events: &mut mpsc::Receiver<PeerEvent>,
         intake: &mut mpsc::Receiver<Intake>,
         status: &Status,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, FatalError> {
         let members = self.config.members.iter().map(|member| member.id).collect();
         let (node_id, joins) = (self.meta.node_id, self.config.joins);
         let mut forming = Forming::new(node_id, self.meta.storage_id, members, joins);
@@ -76,7 +76,7 @@ impl Driver {
         &mut self,
         links: &Links<N>,
         secret: ClusterSecret,
-    ) -> Result<(), String> {
+    ) -> Result<(), FatalError> {
         self.meta.secret = secret.clone();
         self.save_meta().await?;
         links.set_secret(secret);
@@ -89,7 +89,7 @@ impl Driver {
         links: &mut Links<N>,
         record: &Record,
         told: &Roster,
-    ) -> Result<(), String> {
+    ) -> Result<(), FatalError> {
         let founders = open::founders(record, &self.config.members, told);
         self.roster = if told.version() > 0 { told.clone() } else { founders.roster.clone() };
         if told.version() == 0 {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::Running;
-use crate::api::Outlet;
+use crate::api::{FatalError, Outlet};
 use crate::node::io::Input;
 use crate::ports::{Clock, Net};
 use crate::types::{SnapshotMeta, StateHealth, StateReport};
@@ -12,7 +12,7 @@ use crate::wire::{PeerFrame, StateDigest};
 
 impl<N: Net, C: Clock> Running<N, C> {
     /// Publishes the health of the state, and stores a divergence or its end. Runs in each turn before any entry goes to the event loop.
-    pub(super) fn note_divergence(&mut self) -> Result<(), String> {
+    pub(super) fn note_divergence(&mut self) -> Result<(), FatalError> {
         let (before, health) = (self.status.state_health(), self.node.state_health());
         let (divergences, repairs) = self.node.divergences_and_repairs();
         self.status.set_divergences(divergences);

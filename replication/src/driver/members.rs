@@ -6,13 +6,14 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::{ReplicationConfig, Running};
-use crate::api::{KnownMember, MembershipChange};
+use crate::api::{FatalError, FencedError, KnownMember, MembershipChange};
 use crate::membership::bootstrap::{Claim, Exclusion, Heard};
 use crate::membership::voters::Electorate;
-use crate::membership::{Change, Goal, Listed, Member, Roster};
+use crate::membership::{Change, ChangeError, Goal, Listed, Member, Roster};
+use crate::node::LostEntries;
 use crate::node::io::Input;
 use crate::ports::{Clock, Net};
-use crate::secret::{ClusterSecret, HOW_TO_PROVIDE};
+use crate::secret::ClusterSecret;
 use crate::storage::{Barred, Damage, LogRequest, Rejoin};
 
 /// Beats for which a new node is called before it is given up.
@@ -47,8 +48,8 @@ pub(super) struct Standing {
     courted: Option<Courted>,
     /// Who has said, by its own log, that this node is no member any more.
     removed_by: BTreeMap<u64, Removal>,
-    /// The message with which the node stops once its identity is durable.
-    lost: Option<String>,
+    /// The error with which the node stops once its identity is durable.
+    stop_with: Option<FatalError>,
     /// Identities that are being written.
     saves: u64,
     /// Beats after which one that found no room is written again.
@@ -90,7 +91,7 @@ pub(super) fn peers(roster: &Roster, members: &[Member], own: u64) -> Vec<Member
 
 impl<N: Net, C: Clock> Running<N, C> {
     /// A peer has said who it is, and whom it knows.
-    pub(super) fn take_heard(&mut self, peer: u64, heard: Heard) -> Result<(), String> {
+    pub(super) fn take_heard(&mut self, peer: u64, heard: Heard) -> Result<(), FatalError> {
         match heard {
             Heard::Elsewhere if self.standing.has_founded && self.node.decides_alone() => {
                 return self.outgrow();
@@ -129,16 +130,10 @@ impl<N: Net, C: Clock> Running<N, C> {
         peer: u64,
         claim: &Claim,
         was_dialled: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), FatalError> {
         let is_new_node = |new: &mut Courted| was_dialled && new.member.id == peer;
         if let Some(new) = self.standing.courted.take_if(is_new_node) {
-            let Member { id, host, port } = &new.member;
-            let text = format!(
-                "node {id} at {host}:{port} does not have this cluster's secret. It needs --join, an empty directory and the secret: \
-                 {HOW_TO_PROVIDE}. Nothing was changed."
-            );
-            tracing::warn!("{text}");
-            self.status.refuse_change(new.ticket, &text);
+            self.refuse_change(new.ticket, &ChangeError::NoSecret { node: new.member });
             self.dial();
             return Ok(());
         }
@@ -156,7 +151,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     }
 
     /// Replaces the stored secret by the configured one, which a member has just accepted. A wrong one is therefore never stored.
-    pub(super) fn store_configured_secret(&mut self) -> Result<(), String> {
+    pub(super) fn store_configured_secret(&mut self) -> Result<(), FatalError> {
         let configured = &self.standing.configured_secret;
         if configured.is_empty() || *configured == self.meta.secret || self.log.is_closed() {
             return Ok(());
@@ -173,7 +168,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         peer: u64,
         voters: Vec<u64>,
         places: Vec<Member>,
-    ) -> Result<(), String> {
+    ) -> Result<(), FatalError> {
         if !voters.contains(&peer) {
             return Ok(());
         }
@@ -195,7 +190,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     }
 
     /// The node stops for ever. That is written down first, for later starts, when nobody may be left to say so.
-    pub(super) fn bar(&mut self, why: Barred) -> Result<(), String> {
+    pub(super) fn bar(&mut self, why: Barred) -> Result<(), FatalError> {
         if self.meta.barred.is_none() {
             if why == Barred::Removed {
                 coverage::reached(Mark::RemovedNodeTold);
@@ -207,31 +202,27 @@ impl<N: Net, C: Clock> Running<N, C> {
     }
 
     /// A cluster goes on without this node, which served beside it.
-    fn outgrow(&mut self) -> Result<(), String> {
+    fn outgrow(&mut self) -> Result<(), FatalError> {
         if self.standing.is_adopted { Ok(()) } else { self.bar(Barred::Outgrown) }
     }
 
     /// The log lacks what this node has confirmed. The next start sets it aside, if the others can make it good.
-    pub(super) fn lose_log(&mut self, what: &str) -> Result<(), String> {
+    pub(super) fn lose_log(&mut self, lost: LostEntries) -> Result<(), FatalError> {
         if super::open::damage(&self.meta) == Damage::Refused {
-            return Err(format!(
-                "{what}: replace this node by a new one (steadfast cluster replace)."
-            ));
+            return Err(FatalError::MustBeReplaced(lost));
         }
         self.meta.rejoin = Rejoin::Due;
-        self.stop_after_saving_meta(format!(
-            "{what}: look at its disk, and start this node again. It will set aside what it has, and get its data back from them."
-        ))
+        self.stop_after_saving_meta(FatalError::MustRejoin(lost))
     }
 
-    /// Stops the node with this message as soon as its identity is durable.
-    pub(super) fn stop_after_saving_meta(&mut self, message: String) -> Result<(), String> {
-        self.standing.lost = Some(message);
+    /// Stops the node with this error as soon as its identity is durable.
+    pub(super) fn stop_after_saving_meta(&mut self, error: FatalError) -> Result<(), FatalError> {
+        self.standing.stop_with = Some(error);
         self.save_meta(true)
     }
 
     /// Writes the identity down. What decides how the next start begins is vital: the node must not go on, or end, as if it were written.
-    pub(super) fn save_meta(&mut self, vital: bool) -> Result<(), String> {
+    pub(super) fn save_meta(&mut self, vital: bool) -> Result<(), FatalError> {
         self.standing.saves += 1;
         self.log.ask(LogRequest::SaveMeta { meta: self.meta.clone(), vital })
     }
@@ -243,7 +234,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     }
 
     /// One more beat.
-    pub(super) fn save_meta_again(&mut self) -> Result<(), String> {
+    pub(super) fn save_meta_again(&mut self) -> Result<(), FatalError> {
         self.standing.again = self.standing.again.map(|beats| beats.saturating_sub(1));
         match self.standing.again.take_if(|beats| *beats == 0) {
             Some(_) => self.save_meta(false),
@@ -252,16 +243,16 @@ impl<N: Net, C: Clock> Running<N, C> {
     }
 
     /// An identity is on the disk.
-    pub(super) fn meta_saved(&mut self) -> Result<(), String> {
+    pub(super) fn meta_saved(&mut self) -> Result<(), FatalError> {
         self.standing.saves = self.standing.saves.saturating_sub(1);
         if self.standing.saves == 0
-            && let Some(text) = self.standing.lost.take()
+            && let Some(error) = self.standing.stop_with.take()
         {
-            return Err(text);
+            return Err(error);
         }
         match self.meta.barred {
             Some(why) if self.standing.saves == 0 => {
-                Err(super::open::barred(self.meta.node_id, why))
+                Err(FatalError::Fenced(FencedError::new(self.meta.node_id, why)))
             }
             _ => {
                 if self.standing.saves == 0 && self.meta.rejoin == Rejoin::Needless {
@@ -273,7 +264,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     }
 
     /// What the log has made of the members counts from now on.
-    pub(super) fn note_members(&mut self) -> Result<(), String> {
+    pub(super) fn note_members(&mut self) -> Result<(), FatalError> {
         if self.node.is_outgrown_by(&self.standing.heard) {
             self.outgrow()?;
         }
@@ -355,10 +346,7 @@ impl<N: Net, C: Clock> Running<N, C> {
             }
             MembershipChange::Add { member, goal } => {
                 if let Some(earlier) = self.standing.courted.take() {
-                    self.status.refuse_change(
-                        earlier.ticket,
-                        "another node was to be added. Nothing was changed.",
-                    );
+                    self.refuse_change(earlier.ticket, &ChangeError::Superseded);
                 }
                 self.standing.courted =
                     Some(Courted { ticket, member, goal, beats: COURTED_BEATS });
@@ -372,16 +360,16 @@ impl<N: Net, C: Clock> Running<N, C> {
     pub(super) fn court_on(&mut self) {
         let Some(courted) = &mut self.standing.courted else { return };
         courted.beats -= 1;
-        if courted.beats == 0 {
-            let Member { id, host, port } = &courted.member;
-            let text = format!(
-                "nobody answers as the new node {id} at {host}:{port}: start it there with --node-id {id}, --join, an empty directory and \
-                 the cluster secret, which `steadfast cluster secret DIR` prints on a member. Nothing was changed."
-            );
-            tracing::warn!("{text}");
-            self.status.refuse_change(courted.ticket, &text);
-            self.standing.courted = None;
+        if let Some(courted) = self.standing.courted.take_if(|courted| courted.beats == 0) {
+            self.refuse_change(courted.ticket, &ChangeError::Unreachable { node: courted.member });
             self.dial();
         }
+    }
+
+    /// Logs that a membership change was refused, and publishes the reason for the operator who asked.
+    pub(super) fn refuse_change(&self, ticket: u64, error: &ChangeError) {
+        let text = format!("{error}. Nothing was changed.");
+        tracing::warn!("a change of members is refused: {text}");
+        self.status.refuse_change(ticket, &text);
     }
 }

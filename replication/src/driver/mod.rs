@@ -30,7 +30,7 @@ use members::Standing;
 use outbound::Outbound;
 use wal_queue::LogLink;
 
-use crate::api::{Intake, Outlet, Status};
+use crate::api::{FatalError, Intake, Outlet, Status};
 use crate::histogram::Durations;
 use crate::membership::bootstrap::Record;
 use crate::membership::{Member, Roster};
@@ -157,9 +157,9 @@ impl Driver {
         status: Arc<Status>,
     ) {
         let fatal = outlet.clone();
-        if let Err(text) = self.run_to_end(net, clock, &mut intake, outlet, status).await {
+        if let Err(error) = self.run_to_end(net, clock, &mut intake, outlet, status).await {
             // The event loop may be gone: then there is nobody to tell.
-            let _ = fatal.send(Outlet::Fatal(text)).await;
+            let _ = fatal.send(Outlet::Fatal(error)).await;
         }
     }
 
@@ -170,7 +170,7 @@ impl Driver {
         intake: &mut mpsc::Receiver<Intake>,
         outlet: mpsc::Sender<Outlet>,
         status: Arc<Status>,
-    ) -> Result<(), String> {
+    ) -> Result<(), FatalError> {
         let (events, mut peer_events) = mpsc::channel(PEER_EVENTS_MAX);
         let mut links = self.start_links(net, clock.clone(), events.clone()).await?;
         // Before the first peer is heard: an older copy of a member must not get a word in while the log is being applied.
@@ -276,18 +276,14 @@ impl Driver {
         net: N,
         clock: impl Clock,
         events: mpsc::Sender<PeerEvent>,
-    ) -> Result<Links<N>, String> {
+    ) -> Result<Links<N>, FatalError> {
         let own = self.config.members.iter().find(|member| member.id == self.meta.node_id);
         let mut listener = None;
         if let Some(own) = own {
             let bound = net.bind(&own.host, own.port).await;
-            listener = Some(bound.map_err(|error| {
-                format!(
-                    "cannot listen for peers on {}:{}: {error}. Nothing was changed. Another server may be running there: \
-                     stop it, or correct this node's entry in --cluster.",
-                    own.host, own.port
-                )
-            })?);
+            let failed =
+                |source| FatalError::Listen { host: own.host.clone(), port: own.port, source };
+            listener = Some(bound.map_err(failed)?);
         }
         let ReplicationConfig { members, joins, secret, .. } = &self.config;
         let random = self.random.fork();
@@ -304,16 +300,15 @@ impl Driver {
     }
 
     /// Makes the identity durable before anything relies on it.
-    async fn save_meta(&mut self) -> Result<(), String> {
-        let gone = || "the log writer ended unexpectedly; start this node again".to_owned();
+    async fn save_meta(&mut self) -> Result<(), FatalError> {
         // A writer that has ended says why in its last report.
         let _ = self.log.send(LogRequest::SaveMeta { meta: self.meta.clone(), vital: true }).await;
         loop {
             match self.log_done.recv().await {
                 Some(LogDone::MetaSaved) => return Ok(()),
-                Some(LogDone::Fatal(text)) => return Err(text),
+                Some(LogDone::Fatal(error)) => return Err(FatalError::Log(error)),
                 Some(_) => {}
-                None => return Err(gone()),
+                None => return Err(FatalError::WriterEnded),
             }
         }
     }
@@ -372,7 +367,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         self.node.step(self.clock.monotonic(), self.clock.wall_us(), input);
     }
 
-    fn take(&mut self, event: Event) -> Result<(), String> {
+    fn take(&mut self, event: Event) -> Result<(), FatalError> {
         match event {
             Event::Beat => {
                 self.log.send_hint()?;
@@ -391,7 +386,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         Ok(())
     }
 
-    fn take_peer(&mut self, event: PeerEvent) -> Result<(), String> {
+    fn take_peer(&mut self, event: PeerEvent) -> Result<(), FatalError> {
         match event {
             PeerEvent::Heard { peer, heard } => return self.take_heard(peer, heard),
             // What it had to write down now would not be written any more.
@@ -449,7 +444,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         Ok(())
     }
 
-    fn take_intake(&mut self, message: Option<Intake>) -> Result<(), String> {
+    fn take_intake(&mut self, message: Option<Intake>) -> Result<(), FatalError> {
         match message {
             Some(Intake::Parcel { sequence, op }) => {
                 self.underway.begins(sequence);
@@ -472,7 +467,9 @@ impl<N: Net, C: Clock> Running<N, C> {
                 self.links.learn(self.node.incarnations());
             }
             // Where the log was closed it has ended for that.
-            Some(Intake::RestoreFailed { why }) if !self.log.is_closed() => return Err(why),
+            Some(Intake::RestoreFailed { why }) if !self.log.is_closed() => {
+                return Err(FatalError::Restore(why));
+            }
             Some(Intake::RestoreFailed { .. }) => {}
             Some(Intake::SnapshotBegun { index }) => self.step(Input::SnapshotBegun { index }),
             Some(Intake::Save) => self.step(Input::SnapshotAsked),
@@ -493,7 +490,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     }
 
     /// Closes the log once leadership is another's, or nobody took it in time.
-    fn leave(&mut self) -> Result<(), String> {
+    fn leave(&mut self) -> Result<(), FatalError> {
         let alone = self.node.is_sole_leader();
         let Some(beats) = self.leaving else { return Ok(()) };
         if !self.log.is_closed() && (alone || beats == 0 || self.node.role() != Role::Leader) {
@@ -502,7 +499,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         Ok(())
     }
 
-    fn take_log(&mut self, done: Option<LogDone>) -> Result<(), String> {
+    fn take_log(&mut self, done: Option<LogDone>) -> Result<(), FatalError> {
         match done {
             Some(LogDone::Appended { number }) => self.step(Input::Persisted { number }),
             Some(LogDone::Installed { number, meta, pieces }) => {
@@ -544,18 +541,12 @@ impl<N: Net, C: Clock> Running<N, C> {
             }
             Some(LogDone::MetaSaved) => return self.meta_saved(),
             Some(LogDone::MetaWithoutRoom) => self.meta_without_room(),
-            Some(LogDone::Fatal(text)) => return Err(text),
+            Some(LogDone::Fatal(error)) => return Err(FatalError::Log(error)),
             Some(LogDone::Closed) | None if self.log.is_closed() => {
                 self.out(Outlet::Stopped);
                 self.ended = true;
             }
-            Some(LogDone::Closed) | None => {
-                return Err(
-                    "the log writer ended unexpectedly. Every acknowledged write is in the log; \
-                            start this node again."
-                        .to_owned(),
-                );
-            }
+            Some(LogDone::Closed) | None => return Err(FatalError::WriterEnded),
         }
         Ok(())
     }
@@ -590,7 +581,7 @@ impl<N: Net, C: Clock> Running<N, C> {
     }
 
     /// Ends a turn: lets the node form entries and readies, publishes figures, carries out what the node wants.
-    fn turn(&mut self) -> Result<(), String> {
+    fn turn(&mut self) -> Result<(), FatalError> {
         self.node.turn(self.clock.monotonic(), self.clock.wall_us());
         self.publish_rejoin();
         self.note_divergence()?;
@@ -652,7 +643,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         changed
     }
 
-    fn carry_out(&mut self, output: Output) -> Result<(), String> {
+    fn carry_out(&mut self, output: Output) -> Result<(), FatalError> {
         match output {
             Output::Persist { number, entries, hard_state, vital } => {
                 self.log.ask(LogRequest::Append { number, entries, hard_state, vital })?;
@@ -691,10 +682,7 @@ impl<N: Net, C: Clock> Running<N, C> {
                     self.log.ask(LogRequest::SaveSnapshot { meta, pieces, compact_to })?;
                 }
             }
-            Output::ChangeRefused { ticket, why } => {
-                tracing::warn!("a change of members is refused: {why}");
-                self.status.refuse_change(ticket, &why);
-            }
+            Output::ChangeRefused { ticket, why } => self.refuse_change(ticket, &why),
             Output::Tell { to, report } => self.send_report(to, report),
             Output::ReplaceSnapshots { meta, received } => {
                 self.log.ask(LogRequest::ReplaceSnapshots { meta, received })?;
@@ -712,9 +700,11 @@ impl<N: Net, C: Clock> Running<N, C> {
                 self.meta.rejoin = Rejoin::Needless;
                 self.save_meta(true)?;
             }
-            Output::LogLost(what) => return self.lose_log(&what),
-            Output::RepeatedDivergence(text) => return self.stop_after_saving_meta(text),
-            Output::Fatal(text) => return Err(text),
+            Output::LogLost(lost) => return self.lose_log(lost),
+            Output::RepeatedDivergence(error) => {
+                return self.stop_after_saving_meta(FatalError::Diverged(error));
+            }
+            Output::Fatal(error) => return Err(error.into()),
         }
         Ok(())
     }

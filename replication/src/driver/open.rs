@@ -1,14 +1,13 @@
 //! From a data directory to a driver and a log writer that are ready to run.
 
-use std::fmt;
-
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 
 use super::wal_queue::LOG_MESSAGES_MAX;
 use super::{Driver, ReplicationConfig};
-use crate::membership::bootstrap::{Record, removed};
+use crate::api::FencedError;
+use crate::membership::bootstrap::Record;
 use crate::membership::voters::Electorate;
 use crate::membership::{Goal, Member, Membership, Roster};
 use crate::node::dedup::Sessions;
@@ -22,34 +21,59 @@ use crate::storage::{
 };
 use crate::types::{HardState, LogEntry, SnapshotMeta, stamp_of};
 
-/// Why a node can't start. Displayed as a sentence for people.
-#[derive(Debug)]
+/// Why a node cannot start.
+#[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The data directory.
-    Store(StoreError),
-    /// The data directory belongs to somebody else.
-    Mismatch(String),
+    /// The data directory cannot be used.
+    #[error("{0}{advice}", advice = advice_on_damage(.0))]
+    Store(#[source] StoreError),
+    /// The data directory belongs to another node.
+    #[error(
+        "this data directory belongs to node {stored}, but this is node {configured}. Nothing was changed. Check --node-id and --dir."
+    )]
+    OtherNode {
+        /// The id in the data directory.
+        stored: u64,
+        /// The id in the settings.
+        configured: u64,
+    },
+    /// The data directory belongs to another cluster.
+    #[error(
+        "this data directory belongs to the cluster of nodes {stored:?}, but the flags name {configured:?}. Nothing was changed. Start \
+         with the cluster's own --cluster, or choose another --dir. To let a node on its own grow, start it with a --cluster that names \
+         it alone, and add the others with `steadfast cluster add`."
+    )]
+    OtherCluster {
+        /// The members by the data directory.
+        stored: Vec<u64>,
+        /// The members by the settings.
+        configured: Vec<u64>,
+    },
+    /// The node's identity passes its checksum, but its members cannot be decoded.
+    #[error(
+        "the file `meta` in the data directory lists the members in a format that this release does not know. Nothing was changed. \
+         Start the release that wrote this directory."
+    )]
+    UnknownMembers,
+    /// The node must not take part in its cluster again.
+    #[error(transparent)]
+    Fenced(FencedError),
 }
 
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Store(error @ StoreError::Damaged { .. }) => write!(
-                f,
-                "{error}. This node does not start, so that it can't serve or vote on less than it promised; no file was changed. \
-                 If this is one of several nodes, the others hold the data: replace this node by a new one with an empty \
-                 directory (steadfast cluster replace). If it is alone, restore a backup of the directory: empty it, unpack the \
-                 backup, and wait until `tar` has ended. To salvage the readable data instead, run this and then start the \
-                 node from NEW_DIR: {}",
-                error.salvage_command().unwrap_or_default()
-            ),
-            Self::Store(error) => error.fmt(f),
-            Self::Mismatch(text) => f.write_str(text),
-        }
+/// What an operator can do about a damaged directory. Other errors of the store give their own advice.
+fn advice_on_damage(error: &StoreError) -> String {
+    if !matches!(error, StoreError::Damaged { .. }) {
+        return String::new();
     }
+    format!(
+        ". This node does not start, so that it can't serve or vote on less than it promised; no file was changed. \
+         If this is one of several nodes, the others hold the data: replace this node by a new one with an empty \
+         directory (steadfast cluster replace). If it is alone, restore a backup of the directory: empty it, unpack the \
+         backup, and wait until `tar` has ended. To salvage the readable data instead, run this and then start the \
+         node from NEW_DIR: {}",
+        error.salvage_command().unwrap_or_else(|| storage::salvage_command("DIR"))
+    )
 }
-
-impl std::error::Error for OpenError {}
 
 /// A recovered data directory.
 pub struct Opened<D: Disk> {
@@ -90,7 +114,7 @@ pub async fn open<D: Disk>(config: ReplicationConfig, disk: D) -> Result<Opened<
     // Before anything is changed, as the message says.
     let mut log = config.log;
     if let Some(meta) = storage::identity(&disk).map_err(refused)? {
-        check_owner(&config, &meta).map_err(OpenError::Mismatch)?;
+        check_owner(&config, &meta)?;
         log.copies = copies(&config, &meta);
         log.damage = damage(&meta);
         // One of several may have to lead before all is applied; where memory is short there is no room for that.
@@ -227,41 +251,27 @@ fn next_incarnation(last: u64, seed: u64) -> u64 {
     (((last >> 32) + 1) << 32) | (seed & 0xFFFF_FFFF)
 }
 
-/// What a node says that never starts again.
-pub(super) fn barred(node_id: u64, why: Barred) -> String {
-    match why {
-        Barred::Removed => format!("{}.", removed(node_id)),
-        Barred::Outgrown => format!(
-            "another node belongs to a cluster in which this node {node_id} is a member, and of which this directory knows nothing: \
-             it is empty, or an old copy, and has served beside that cluster. The other nodes hold what they acknowledged, this \
-             directory what was written here since. To be a member again: start a new node here with an empty directory, --join and \
-             an id that was never used, and add it with `steadfast cluster replace {node_id}`. If this directory is the one to keep, \
-             or the only whole one that is left, start this node with --adopt-copy for as long as the others have their old \
-             directories."
-        ),
-    }
-}
-
 /// An operator may know that the other cluster is the one that is not to count.
 fn is_lifted(config: &ReplicationConfig, why: Barred) -> bool {
     why == Barred::Outgrown && config.adopt_copy
 }
 
 /// Whether the flags fit what the data directory says.
-fn check_owner(config: &ReplicationConfig, meta: &NodeMeta) -> Result<(), String> {
-    let unchanged = "Nothing was changed.";
-    if meta.node_id != config.node_id && !meta.formation.is_empty() {
-        return Err(format!(
-            "this data directory belongs to node {}, but this is node {}. {unchanged} Check --node-id and --dir.",
-            meta.node_id, config.node_id
-        ));
-    }
-    if Record::decode(&meta.formation).is_none() {
+fn check_owner(config: &ReplicationConfig, meta: &NodeMeta) -> Result<(), OpenError> {
+    if meta.formation.is_empty() {
         return Ok(());
+    }
+    if meta.node_id != config.node_id {
+        return Err(OpenError::OtherNode { stored: meta.node_id, configured: config.node_id });
+    }
+    // Read as empty, the members would make a member of several nodes act as if it were alone.
+    let has_bad_roster = !meta.roster.is_empty() && Roster::decode(&meta.roster).is_none();
+    if has_bad_roster || Record::decode(&meta.formation).is_none() {
+        return Err(OpenError::UnknownMembers);
     }
     let roster = roster_of(meta);
     if let Some(why) = meta.barred.filter(|why| !is_lifted(config, *why)) {
-        return Err(barred(meta.node_id, why));
+        return Err(OpenError::Fenced(FencedError::new(meta.node_id, why)));
     }
     let others = |ids: Vec<u64>| ids.into_iter().filter(|id| *id != meta.node_id);
     let mut named: Vec<u64> =
@@ -276,13 +286,8 @@ fn check_owner(config: &ReplicationConfig, meta: &NodeMeta) -> Result<(), String
             ids.sort_unstable();
             ids
         };
-        return Err(format!(
-            "this data directory belongs to the cluster of nodes {:?}, but the flags name {:?}. {unchanged} Start with the cluster's own \
-             --cluster, or choose another --dir. To let a node on its own grow, start it with a --cluster that names it alone, and add \
-             the others with `steadfast cluster add`.",
-            with_own(&known),
-            with_own(&named)
-        ));
+        let (stored, configured) = (with_own(&known), with_own(&named));
+        return Err(OpenError::OtherCluster { stored, configured });
     }
     if named != known {
         tracing::warn!(
@@ -292,7 +297,7 @@ fn check_owner(config: &ReplicationConfig, meta: &NodeMeta) -> Result<(), String
     Ok(())
 }
 
-/// The newest roster that is written down with a node's identity.
+/// The member list in a node's identity. It is empty before the cluster has formed; `check_owner` rejects one that cannot be decoded.
 fn roster_of(meta: &NodeMeta) -> Roster {
     Roster::decode(&meta.roster).unwrap_or_default()
 }

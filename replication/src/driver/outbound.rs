@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use crate::api::Outlet;
+use crate::api::{FatalError, Outlet};
 use crate::storage::Entries;
 use crate::types::Committed;
 
@@ -67,8 +67,8 @@ impl Outbound {
     /// Hands over what there is room for.
     ///
     /// # Errors
-    /// The log can't be read again: a sentence.
-    pub(super) fn flush(&mut self) -> Result<(), String> {
+    /// The log can't be read again.
+    pub(super) fn flush(&mut self) -> Result<(), FatalError> {
         while let Some(message) = self.next()? {
             if let Err(TrySendError::Full(message)) = self.outlet.try_send(message) {
                 self.unsent = Some(message);
@@ -78,7 +78,7 @@ impl Outbound {
         Ok(())
     }
 
-    fn next(&mut self) -> Result<Option<Outlet>, String> {
+    fn next(&mut self) -> Result<Option<Outlet>, FatalError> {
         if let Some(message) = self.unsent.take() {
             return Ok(Some(message));
         }
@@ -91,9 +91,7 @@ impl Outbound {
             self.replay = None;
             return Ok(Some(Outlet::Replayed));
         };
-        let piece = piece.map_err(|error| {
-            format!("the log can't be read again: {error}. Nothing was changed; look at the disk, and start this node again.")
-        })?;
+        let piece = piece.map_err(FatalError::Replay)?;
         replay.read_before = replay.read;
         replay.read = piece.last().map_or(replay.read, |last| last.index);
         let committed = piece.into_iter().map(|entry| Committed {

@@ -3,6 +3,7 @@
 
 use tokio::sync::mpsc::{self, error::TrySendError};
 
+use crate::api::FatalError;
 use crate::storage::LogRequest;
 use crate::types::HardState;
 
@@ -33,7 +34,7 @@ impl LogLink {
     }
 
     /// Hands over the hint that waits, if one does. Errors as of `ask`.
-    pub(super) fn send_hint(&mut self) -> Result<(), String> {
+    pub(super) fn send_hint(&mut self) -> Result<(), FatalError> {
         let Some((number, hard_state)) = self.hint.take() else { return Ok(()) };
         let (entries, hard_state) = (Vec::new(), Some(hard_state));
         self.send(LogRequest::Append { number, entries, hard_state, vital: false })
@@ -42,13 +43,13 @@ impl LogLink {
     /// Hands over a request, and does not wait.
     ///
     /// # Errors
-    /// The writer takes nothing any more: a sentence.
-    pub(super) fn ask(&mut self, request: LogRequest) -> Result<(), String> {
+    /// The writer's queue is full.
+    pub(super) fn ask(&mut self, request: LogRequest) -> Result<(), FatalError> {
         self.send_hint()?;
         self.send(request)
     }
 
-    fn send(&mut self, request: LogRequest) -> Result<(), String> {
+    fn send(&mut self, request: LogRequest) -> Result<(), FatalError> {
         if self.is_closed {
             return Ok(());
         }
@@ -56,10 +57,7 @@ impl LogLink {
         match self.requests.try_send(request) {
             // An ended writer says why in its last report, or by the end of its reports.
             Ok(()) | Err(TrySendError::Closed(_)) => Ok(()),
-            Err(TrySendError::Full(_)) => Err(format!(
-                "the log writer is {LOG_MESSAGES_MAX} requests behind, more than can be under way. Every acknowledged write \
-                 is in the log; start this node again, and look at its disk if it comes back."
-            )),
+            Err(TrySendError::Full(_)) => Err(FatalError::WriterBehind(LOG_MESSAGES_MAX)),
         }
     }
 }

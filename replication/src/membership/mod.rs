@@ -13,7 +13,7 @@ pub mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use change::Change;
+pub use change::{Change, ChangeError};
 
 use bootstrap::Record;
 
@@ -113,7 +113,7 @@ impl Roster {
     /// As the cluster was formed. Where members are is taken from the list that a node was started with, or from a roster that it was told.
     pub fn founding(record: &Record, members: &[Member], told: &Self) -> Self {
         let listed = record.voters().into_iter().map(|id| {
-            let storage_id = record.storage_of(id).unwrap_or_default();
+            let storage_id = record.storage_of(id).expect("the record lists its voters");
             let named = members.iter().find(|member| member.id == id);
             let named = named.map(|member| (member.host.clone(), member.port));
             let told = || told.members.get(&id).map(|known| (known.host.clone(), known.port));

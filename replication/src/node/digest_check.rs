@@ -434,14 +434,6 @@ mod tests {
         assert_eq!(checkpoints.judge(1, 64, &VOTERS, is_most), Finding::Disputed(vec![2]));
     }
 
-    /// Entries that come slowly are compared at the first of each period, whatever their number.
-    #[test]
-    fn log_time_makes_checkpoints() {
-        let is = |index, before, after| is_checkpoint(index, UnixMillis(before), UnixMillis(after));
-        assert!(is(64, 5, 5) && !is(65, 5, 5) && !is(65, 5, 9_999));
-        assert!(is(65, 9_999, 10_000) && is(66, 10_000, 75_000) && !is(67, 75_000, 79_999));
-    }
-
     /// However much is said, only so much is remembered.
     #[test]
     fn memory_is_bounded() {

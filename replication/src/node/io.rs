@@ -7,7 +7,8 @@ use steadfast_core::base::stamp::Stamp;
 
 pub use super::rejoin::Known;
 
-use crate::membership::Change;
+use super::{LostEntries, NodeError, RepeatedDivergence};
+use crate::membership::{Change, ChangeError};
 use crate::types::{
     Checkpoint, ClockReading, Committed, EntryRange, HardState, LogEntry, SnapshotMeta,
     StateReport, TimeSample,
@@ -273,8 +274,8 @@ pub enum Output {
     ChangeRefused {
         /// His ticket.
         ticket: u64,
-        /// A sentence for people.
-        why: String,
+        /// Why the change was refused.
+        why: ChangeError,
     },
     /// Tell a peer the own state at an index.
     Tell {
@@ -303,10 +304,10 @@ pub enum Output {
     },
     /// This node has all again: write that down, and report `RejoinEnded`.
     Rejoined,
-    /// The log lacks what this node has confirmed: it must stop. A sentence for people, up to what to do.
-    LogLost(String),
-    /// The state has diverged too often: store `Node::lost_to`, then stop with this message.
-    RepeatedDivergence(String),
-    /// The node must stop. A sentence for people.
-    Fatal(String),
+    /// The log lacks what this node has confirmed: it must stop.
+    LogLost(LostEntries),
+    /// The state has diverged too often: store `Node::lost_to`, then stop.
+    RepeatedDivergence(RepeatedDivergence),
+    /// The node must stop.
+    Fatal(NodeError),
 }

@@ -12,10 +12,10 @@ use raft::eraftpb::{self, ConfChangeTransition, ConfChangeType};
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::Node;
 use super::io::Output;
 use super::ready::is_change;
-use crate::membership::{self, Change, Goal, Listed, Membership, Roster};
+use super::{Node, NodeError};
+use crate::membership::{self, Change, ChangeError, Goal, Listed, Membership, Roster};
 use crate::wire::{ConfChange, ConfChangeSingle};
 
 type Single = (ConfChangeType, u64);
@@ -88,14 +88,13 @@ impl Node {
     /// Takes an operator's wish, to be begun at one of the next ticks.
     pub(super) fn wish(&mut self, ticket: u64, change: Change) {
         if self.changes.wishes.len() >= WISHES_MAX {
-            return self.refuse(ticket, "too many changes wait already");
+            return self.refuse(ticket, ChangeError::QueueFull);
         }
         let since = self.ticks;
         self.changes.wishes.push_back(Wish { ticket, change, since });
     }
 
-    fn refuse(&mut self, ticket: u64, why: &str) {
-        let why = format!("{why}. Nothing was changed.");
+    fn refuse(&mut self, ticket: u64, why: ChangeError) {
         self.outputs.push_back(Output::ChangeRefused { ticket, why });
     }
 
@@ -104,11 +103,7 @@ impl Node {
         let oldest = self.ticks.saturating_sub(self.config.election_ticks as u64 * WISH_TIMEOUTS);
         while self.changes.wishes.front().is_some_and(|wish| !leads || wish.since < oldest) {
             let Some(late) = self.changes.wishes.pop_front() else { return };
-            let why = if leads {
-                "another change took too long"
-            } else {
-                "this node does not lead any more: ask whoever does"
-            };
+            let why = if leads { ChangeError::TimedOut } else { ChangeError::NotLeader };
             self.refuse(late.ticket, why);
         }
     }
@@ -119,25 +114,20 @@ impl Node {
         match self.grant(&wish) {
             Ok(true) => {}
             Ok(false) => self.changes.wishes.push_front(wish),
-            Err(why) => self.refuse(wish.ticket, &why),
+            Err(why) => self.refuse(wish.ticket, why),
         }
     }
 
     /// Whether a wish was begun or is fulfilled. An error says why it can't be.
-    fn grant(&mut self, wish: &Wish) -> Result<bool, String> {
+    fn grant(&mut self, wish: &Wish) -> Result<bool, ChangeError> {
         let Membership { voters, learners, roster, .. } = self.membership();
         match &wish.change {
             Change::Add { id, listed } => match roster.storage_of(*id) {
                 Some(storage) if storage == listed.storage_id => Ok(true),
-                Some(_) => Err(format!("node {id} is a member already, with another disk")),
-                None if roster.is_gone(*id) => Err(format!(
-                    "node {id} was a member once, and what it promised then must not be forgotten: choose an id that was never used"
-                )),
-                None if !self.knows_level(*id) => Err(format!(
-                    "node {id} runs an older release, which does not know what the log means by now: start it with the release that the \
-                     others run"
-                )),
-                None if !roster.has_room() => Err("too many nodes were members already".to_owned()),
+                Some(_) => Err(ChangeError::IdInUse(*id)),
+                None if roster.is_gone(*id) => Err(ChangeError::IdRetired(*id)),
+                None if !self.knows_level(*id) => Err(ChangeError::OlderRelease(*id)),
+                None if !roster.has_room() => Err(ChangeError::TooManyIds),
                 None => {
                     let learns = (ConfChangeType::AddLearnerNode, *id);
                     self.propose_change(&[learns], &[(*id, listed.clone())])?;
@@ -146,7 +136,7 @@ impl Node {
             },
             Change::Promote { id } if voters.contains(id) => Ok(true),
             Change::Promote { id } => match roster.get(*id).filter(|_| learners.contains(id)) {
-                None => Err(format!("there is no node {id}")),
+                None => Err(ChangeError::UnknownNode(*id)),
                 Some(listed) => {
                     let news = Listed { goal: Goal::Voter, ..listed.clone() };
                     let learns = (ConfChangeType::AddLearnerNode, *id);
@@ -160,9 +150,9 @@ impl Node {
     }
 
     /// A member goes, if most of those that stay have answered since it was asked for. A leader has another one lead first.
-    fn remove(&mut self, id: u64, since: u64) -> Result<bool, String> {
+    fn remove(&mut self, id: u64, since: u64) -> Result<bool, ChangeError> {
         if !self.membership().ids().contains(&id) {
-            return Err(format!("there is no node {id}"));
+            return Err(ChangeError::UnknownNode(id));
         }
         let (own, asked) = (self.config.node_id, since + self.config.heartbeat_ticks as u64);
         let left: Vec<u64> =
@@ -174,15 +164,13 @@ impl Node {
                     && !self.has_peer_lost_its_log(**other)
         };
         if left.is_empty() {
-            return Err(format!("node {id} is the only voter: nobody would be left"));
+            return Err(ChangeError::LastVoter(id));
         }
         if left.iter().filter(answers).count() * 2 <= left.len() {
             if self.ticks <= asked + self.config.election_ticks as u64 {
                 return Ok(false);
             }
-            return Err(format!(
-                "without node {id} the nodes that answer would be no majority of those that are left, and writes would stop"
-            ));
+            return Err(ChangeError::NoQuorumLeft(id));
         }
         if id == own {
             self.step_aside(); // and whoever asked has to ask that one
@@ -298,7 +286,11 @@ impl Node {
     }
 
     /// Puts a change into the log; nothing else may be under way.
-    fn propose_change(&mut self, changes: &[Single], news: &[(u64, Listed)]) -> Result<(), String> {
+    fn propose_change(
+        &mut self,
+        changes: &[Single],
+        news: &[(u64, Listed)],
+    ) -> Result<(), ChangeError> {
         // Of several changes each moves a majority a little; only together with the old voters' one do they overlap in any case.
         let transition = match changes.len() {
             0 | 1 => ConfChangeTransition::Auto,
@@ -312,9 +304,8 @@ impl Node {
             changes: changes.iter().map(single).collect(),
             context: context.into(),
         };
-        let change = change.to_raft().ok_or("it is no change that raft knows")?;
-        let proposed = self.raw.propose_conf_change(Vec::new(), change);
-        proposed.map_err(|error| format!("raft did not take it: {error}"))
+        let change = change.to_raft().expect("the change was built from raft's own types");
+        self.raw.propose_conf_change(Vec::new(), change).map_err(ChangeError::Dropped)
     }
 
     /// Whether a change takes this very node out while it leads. Raft can't bear that, and the others must learn first that the change is
@@ -338,14 +329,8 @@ impl Node {
     }
 
     /// A committed change counts from here on.
-    pub(super) fn apply_change(&mut self, entry: &eraftpb::Entry) -> Result<(), String> {
-        let broken = || {
-            format!(
-                "entry {} changes the members in a way that this release does not know. Nothing was lost: start this node with the \
-                 release that the others run.",
-                entry.index
-            )
-        };
+    pub(super) fn apply_change(&mut self, entry: &eraftpb::Entry) -> Result<(), NodeError> {
+        let broken = || NodeError::ChangeUnknown(entry.index);
         let change = ConfChange::from_bytes(entry.data.clone()).ok_or_else(broken)?;
         let news = membership::decode_news(&change.context).ok_or_else(broken)?;
         let change = change.to_raft().ok_or_else(broken)?;
@@ -355,12 +340,8 @@ impl Node {
         {
             conf = self.raw.apply_conf_change(&eraftpb::ConfChangeV2::default());
         }
-        let conf = conf.map_err(|error| {
-            format!(
-                "raft refuses the committed change of members in entry {}: {error}. Nothing was lost; please report it.",
-                entry.index
-            )
-        })?;
+        let conf =
+            conf.map_err(|source| NodeError::ChangeRejected { index: entry.index, source })?;
         let sorted = |ids: &[u64]| {
             let mut ids = ids.to_vec();
             ids.sort_unstable();

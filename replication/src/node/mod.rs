@@ -10,6 +10,7 @@ mod compaction;
 mod config;
 pub(crate) mod dedup;
 mod digest_check;
+mod error;
 pub mod io;
 mod lease;
 mod level;
@@ -40,6 +41,7 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Op, Part};
 
 pub use config::{NodeConfig, NodeStart, Replayed};
+pub use error::{LostEntries, NodeError, RepeatedDivergence};
 
 use dedup::Sessions;
 use digest_check::Checkpoints;
@@ -151,15 +153,14 @@ impl Node {
     /// A node that starts from what its log holds.
     ///
     /// # Errors
-    /// A sentence, if raft finds what the log holds contradictory.
-    pub fn new(config: NodeConfig, start: NodeStart) -> Result<Self, String> {
+    /// The settings are invalid, or Raft finds the log inconsistent.
+    pub fn new(config: NodeConfig, start: NodeStart) -> Result<Self, NodeError> {
         let snapshot_base = start.snapshot.as_ref().map_or((0, 0), |meta| (meta.index, meta.term));
         let base = start.replayed.as_ref().map_or(snapshot_base, |replayed| replayed.last);
         let clock = time::log_clock_of(&start);
         let committed = (base.0 == 0).then(Sessions::default);
         if config.election_ticks < 3 {
-            let text = "an election timeout has 3 ticks at the least. Nothing was changed.";
-            return Err(text.to_owned());
+            return Err(NodeError::ElectionTimeoutTooShort);
         }
         let election_timeout = config.tick * config.election_ticks as u32;
         // What it answers a leader it does in a term that is on its disk by then.
@@ -170,10 +171,7 @@ impl Node {
         let view = LogView::new(hard_state, membership, snapshot, replayed, entries);
         let raft_config = raft_config(&config, base.0);
         let log_bytes = view.bytes() + replayed_bytes;
-        let raw = RawNode::new(&raft_config, view, &logging::logger());
-        let raw = raw.map_err(|error| {
-            format!("raft can't start from this log: {error}. Nothing was changed.")
-        })?;
+        let raw = RawNode::new(&raft_config, view, &logging::logger()).map_err(NodeError::Start)?;
         let lost = config.rejoins.clone().filter(|_| !is_planted(Canary::LostLogVotes));
         let rejoining = lost.map(|known| Rejoining::new(config.node_id, config.incarnation, known));
         let mut node = Self {
@@ -219,7 +217,7 @@ impl Node {
             ended: false,
         };
         if node.is_sole_voter() && !node.is_rejoining() {
-            node.raw.campaign().map_err(|error| format!("raft can't lead alone: {error}"))?;
+            node.raw.campaign().map_err(NodeError::Campaign)?;
         }
         Ok(node)
     }
@@ -449,11 +447,8 @@ impl Node {
             coverage::reached(Mark::ConfirmedEntryLost);
             // The leader knows that this node had confirmed more than its log holds: raft would panic.
             self.ended = true;
-            return self.outputs.push_back(Output::LogLost(format!(
-                "this node's log ends at entry {last}, but it had confirmed entry {} to node {}. Its disk has lost what it \
-                 promised to keep. The other nodes hold the data",
-                message.commit, message.from
-            )));
+            let lost = LostEntries { last, acknowledged: message.commit, leader: message.from };
+            return self.outputs.push_back(Output::LogLost(lost));
         }
         match message.get_msg_type() {
             MessageType::MsgHeartbeat | MessageType::MsgAppend | MessageType::MsgSnapshot
@@ -515,8 +510,8 @@ impl Node {
     }
 
     /// The node must stop. It puts nothing out behind this.
-    fn fatal(&mut self, text: String) {
-        self.outputs.push_back(Output::Fatal(text));
+    fn fatal(&mut self, error: NodeError) {
+        self.outputs.push_back(Output::Fatal(error));
         self.ended = true;
     }
 

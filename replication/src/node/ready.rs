@@ -8,7 +8,7 @@ use raft::eraftpb::{self, MessageType};
 use steadfast_core::base::canary::{Canary, is_planted};
 
 use super::io::Output;
-use super::{Node, Unpersisted};
+use super::{Node, NodeError, Unpersisted};
 use crate::types::{Committed, HardState, stamp_of};
 use crate::wire::{self, RaftMessage};
 
@@ -36,8 +36,7 @@ impl Node {
             let index = ready.snapshot().get_metadata().index;
             let taken_on = self.received.take().filter(|(meta, _)| meta.index == index);
             let Some((meta, received)) = taken_on else {
-                return self
-                    .fatal(format!("raft took on a snapshot of entry {index} that never came"));
+                return self.fatal(NodeError::SnapshotMissing(index));
             };
             self.raw.mut_store().install(meta.clone());
             (self.committed, self.admitted) = (None, None);
@@ -131,8 +130,8 @@ impl Node {
                 continue;
             }
             let is_change = is_change(&entry);
-            if is_change && let Err(text) = self.apply_change(&entry) {
-                return self.fatal(text);
+            if is_change && let Err(error) = self.apply_change(&entry) {
+                return self.fatal(error);
             }
             if let Some(sessions) = self.committed.as_mut().filter(|_| !is_change) {
                 sessions.follow(&entry.data);

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft::ProgressState;
 use raft::eraftpb::MessageType;
-use raft::{ProgressState, Storage as _};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::io::Output;
-use super::{COMMITTED_BYTES_MAX, Node, ready};
+use super::{COMMITTED_BYTES_MAX, Node, NodeError, RepeatedDivergence, ready};
 use crate::types::{Checkpoint, Committed, LogEntry, ReportKind, Role, SnapshotMeta};
 use crate::wire::{self, RaftMessage};
 
@@ -25,7 +25,7 @@ const REPORT_EXPIRY_TICKS: u64 = 4 * REPORT_TICKS;
 /// Election timeouts without a leader after which a diverged node stands for election. Its log may be the only one that can win.
 const LEADERLESS_TIMEOUTS: u64 = 8;
 /// A node stops when it diverges this many times within `REPEAT_WINDOW`.
-const DIVERGENCES_MAX: usize = 3;
+pub(super) const DIVERGENCES_MAX: usize = 3;
 const REPEAT_WINDOW: Duration = Duration::from_secs(3600);
 
 /// What a node knows about its own divergence and about diverged peers.
@@ -178,12 +178,8 @@ impl Node {
         repair.recent.push(now);
         if repair.recent.len() >= DIVERGENCES_MAX {
             self.ended = true;
-            return self.outputs.push_back(Output::RepeatedDivergence(format!(
-                "the state of node {id} has diverged from the cluster's {DIVERGENCES_MAX} times within an hour, last at entry {index}, so \
-                 the node has stopped. The other nodes hold every acknowledged write. If only this node diverges, test the memory of its \
-                 machine and check that it runs the same build as the others. If several do, look for a script whose result depends on the \
-                 node. Then start this node again: it replaces its state before it serves."
-            )));
+            let error = RepeatedDivergence { node_id: id, index };
+            return self.outputs.push_back(Output::RepeatedDivergence(error));
         }
         tracing::error!(
             "the state of node {id} differs from the cluster's at entry {index}: it stops serving until a snapshot from the leader has \
@@ -228,7 +224,7 @@ impl Node {
     /// The lowest index of a snapshot that repairs this node: it is from after the divergence, a restart prefers it to the node's own
     /// snapshots, and the log reaches back to it.
     fn repair_snapshot_min(&self) -> u64 {
-        let before_log = self.raw.store().first_index().map_or(0, |first| first - 1);
+        let before_log = self.raw.store().before_first();
         self.repair
             .winner
             .map_or(0, |winner| winner.index)
@@ -333,7 +329,7 @@ impl Node {
         let store = self.raw.store();
         if sent < store.base_index() {
             let Some(range) = store.range_on_disk(sent + 1) else {
-                return self.replay_failed(sent + 1);
+                return self.fatal(NodeError::RepairRead(sent + 1));
             };
             self.repair.phase = Phase::Reading { first: sent + 1 };
             return self.outputs.push_back(Output::ReadEntries { range });
@@ -363,16 +359,9 @@ impl Node {
     /// The entries that the replay waited for were read; none if the log cannot be read.
     pub(super) fn replay_read(&mut self, first: u64, entries: Vec<LogEntry>) {
         if entries.is_empty() {
-            return self.replay_failed(first);
+            return self.fatal(NodeError::RepairRead(first));
         }
         let entries = entries.into_iter().map(wire::raft_entry).map(ready::committed);
         self.replay(first - 1, entries.collect());
-    }
-
-    fn replay_failed(&mut self, index: u64) {
-        self.fatal(format!(
-            "failed to read log entry {index} while replacing the diverged state of this node. The other nodes hold every acknowledged \
-             write: check the disk, and start this node again."
-        ));
     }
 }

@@ -4,6 +4,7 @@
 //! refuses with file and offset. Damage is never taken for the end of the log. An fsync error is final: the node stops.
 //! The file formats stand in `wal::record`, `snapshot` and `dir::meta`, and in docs/decisions/2026-11-22-log-format.md.
 
+use std::fmt;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -102,9 +103,10 @@ impl Default for LogConfig {
 
 /// Why the data directory, or a file in it, can't be used. Displayed as what happened, what was not lost, and what to do; of damage only
 /// the first: what follows from it is for whoever met it to say.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The system refused.
+    #[error(fmt = describe_io_error)]
     Io {
         /// What was being done, and to which file.
         doing: String,
@@ -112,6 +114,7 @@ pub enum StoreError {
         source: io::Error,
     },
     /// Bytes that were durable are not what they were.
+    #[error("{file} is damaged at byte {offset}: {why}")]
     Damaged {
         /// The file.
         file: String,
@@ -121,16 +124,33 @@ pub enum StoreError {
         why: String,
     },
     /// The directory is a copy, and copies are refused.
+    #[error(
+        "this data directory is a copy: {file} was made after the node had written it. A copy lacks what the node has \
+         promised to the other nodes since; if it voted with less, acknowledged writes could be lost. Nothing was \
+         changed. If the node was stopped when the copy was made and has not run since (a move to another disk), or if \
+         all nodes go back to copies together, start it once with --adopt-copy. Otherwise bring the newest directory \
+         back, or replace this node by a new one with an empty directory (steadfast cluster replace)."
+    )]
     Copied {
         /// The file that tells.
         file: String,
     },
     /// A copy was unpacked here, and not to its end.
+    #[error(
+        "a backup was unpacked into this data directory, and not to its end: {file} does not belong to the files beside it. No \
+         file was changed. Unpack the backup again, wait until `tar` has ended, and start this node then. If it is one of \
+         several nodes, replace it by a new one with an empty directory (steadfast cluster replace)."
+    )]
     Mixed {
         /// A file that does not belong to the others.
         file: String,
     },
     /// Others have put files in the place of the log's while it was written.
+    #[error(
+        "other files were put into {directory} while this node ran on it, as by unpacking a backup. What it confirms to the other \
+         nodes would not be found at its next start, so it has ended. The others hold all that was acknowledged: replace this node \
+         by a new one with an empty directory (steadfast cluster replace)."
+    )]
     Displaced {
         /// The directory.
         directory: String,
@@ -168,48 +188,22 @@ impl StoreError {
     }
 }
 
-impl std::fmt::Display for StoreError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Io { doing, source } if is_no_space(source) => write!(
-                f,
-                "the disk of the data directory is full: {doing}: {source}. Nothing acknowledged was lost. Make room on it (a \
-                 megabyte is enough for a start, and reads; writes need more) and start this node again. Remove no file of the \
-                 data directory; those whose names begin with `damaged-`, if there are any, may be moved to another disk."
-            ),
-            Self::Io { doing, source } => write!(
-                f,
-                "cannot use the data directory: {doing}: {source}. Nothing acknowledged was lost. \
-                 Check its permissions and the disk, or choose another --dir."
-            ),
-            Self::Damaged { file, offset, why } => {
-                write!(f, "{file} is damaged at byte {offset}: {why}")
-            }
-            Self::Copied { file } => write!(
-                f,
-                "this data directory is a copy: {file} was made after the node had written it. A copy lacks what the node has \
-                 promised to the other nodes since; if it voted with less, acknowledged writes could be lost. Nothing was \
-                 changed. If the node was stopped when the copy was made and has not run since (a move to another disk), or if \
-                 all nodes go back to copies together, start it once with --adopt-copy. Otherwise bring the newest directory \
-                 back, or replace this node by a new one with an empty directory (steadfast cluster replace)."
-            ),
-            Self::Mixed { file } => write!(
-                f,
-                "a backup was unpacked into this data directory, and not to its end: {file} does not belong to the files beside it. No \
-                 file was changed. Unpack the backup again, wait until `tar` has ended, and start this node then. If it is one of \
-                 several nodes, replace it by a new one with an empty directory (steadfast cluster replace)."
-            ),
-            Self::Displaced { directory } => write!(
-                f,
-                "other files were put into {directory} while this node ran on it, as by unpacking a backup. What it confirms to the other \
-                 nodes would not be found at its next start, so it has ended. The others hold all that was acknowledged: replace this node \
-                 by a new one with an empty directory (steadfast cluster replace)."
-            ),
-        }
+fn describe_io_error(doing: &str, source: &io::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    if is_no_space(source) {
+        write!(
+            f,
+            "the disk of the data directory is full: {doing}: {source}. Nothing acknowledged was lost. Make room on it (a \
+             megabyte is enough for a start, and reads; writes need more) and start this node again. Remove no file of the \
+             data directory; those whose names begin with `damaged-`, if there are any, may be moved to another disk."
+        )
+    } else {
+        write!(
+            f,
+            "cannot use the data directory: {doing}: {source}. Nothing acknowledged was lost. \
+             Check its permissions and the disk, or choose another --dir."
+        )
     }
 }
-
-impl std::error::Error for StoreError {}
 
 /// Adds what was being done to an error of the system.
 trait Doing<T> {

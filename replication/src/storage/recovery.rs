@@ -645,7 +645,7 @@ async fn reopen_last<D: Disk>(
     let mut at = unsure.start;
     while at < unsure.end {
         let wanted = (unsure.end - at).min(PIECE_BYTES as u64) as usize;
-        let read = file.read_at(piece.get_mut(..wanted).unwrap_or_default(), at).doing(doing)?;
+        let read = file.read_at(&mut piece[..wanted], at).doing(doing)?;
         let Some(bytes) = piece.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
         file.write_at(bytes, at).doing(doing)?;
         at += read as u64;

@@ -113,7 +113,8 @@ async fn check_segment(
     groups: RangeInclusive<u64>,
     pace: &mut Pace,
 ) -> Result<(), (u64, &'static str)> {
-    let front = read_from(file, 0, HEADER_BYTES as usize).unwrap_or_default();
+    let front =
+        read_from(file, 0, HEADER_BYTES as usize).map_err(|_| (0, "its header can't be read"))?;
     let header = SegmentHeader::decode(&front).filter(|header| header.segment == place.segment);
     let header = header.ok_or((0, "its header does not match its checksum"))?;
     let mut at = HEADER_BYTES;

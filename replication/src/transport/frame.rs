@@ -97,15 +97,15 @@ impl Incoming {
         patience: Duration,
     ) -> io::Result<Option<Bytes>> {
         let buffer = match self.come.checked_sub(HEAD_BYTES) {
-            None => self.head.get_mut(self.come..),
+            None => &mut self.head[self.come..],
             Some(filled) => {
                 if filled == self.body.len() {
                     self.body.resize((filled + STEP_BYTES).min(self.length()), 0);
                 }
-                self.body.get_mut(filled..)
+                &mut self.body[filled..]
             }
         };
-        let read = within(patience, stream.read(buffer.unwrap_or_default())).await?;
+        let read = within(patience, stream.read(buffer)).await?;
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -131,8 +131,7 @@ impl Incoming {
 }
 
 fn word(head: [u8; HEAD_BYTES], at: usize) -> u32 {
-    let bytes = head.get(at..at + 4).and_then(|bytes| bytes.try_into().ok());
-    u32::from_le_bytes(bytes.unwrap_or_default())
+    u32::from_le_bytes(head[at..at + 4].try_into().expect("the range has four bytes"))
 }
 
 /// What came makes no sense; whoever sent it is not talked to any further.

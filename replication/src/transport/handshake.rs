@@ -143,6 +143,51 @@ pub struct Identity {
     pub level_reached: u32,
 }
 
+/// Why a node refuses the hello of an authenticated peer. The message is logged and sent back to the peer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HandshakeError {
+    #[error(
+        "node {peer} speaks version {protocol} between nodes, this one {PROTOCOL_OLDEST} to {PROTOCOL}"
+    )]
+    OldProtocol { peer: u64, protocol: u32 },
+    #[error("node {peer} meant to reach node {meant}, but this is node {own}: check --cluster")]
+    WrongNode { peer: u64, meant: u64, own: u64 },
+    #[error("a peer calls itself node {0}: check --node-id")]
+    InvalidId(u64),
+    #[error(
+        "node {peer} runs a release that knows semantics levels up to {level}, and the cluster has come to level {needed}: start it with \
+         the release that the others run"
+    )]
+    OlderRelease { peer: u64, level: u32, needed: u32 },
+    #[error(
+        "node {peer} says that this is its start number {start}, but the cluster knows another one with number {last}: \
+         its disk went back in time. Its data directory is an older copy, which has lost what it promised: start it \
+         with the newest one, or replace node {peer} by a new one with an empty directory (steadfast cluster replace)"
+    )]
+    OlderCopy { peer: u64, start: u64, last: u64 },
+    #[error("a hello without a storage id")]
+    NoStorageId,
+    #[error("a hello with a broken record")]
+    BrokenRecord,
+    #[error("a hello with a broken roster")]
+    BrokenRoster,
+    #[error(
+        "node {0} belongs to another cluster: check --cluster of both. If one of them is new, give it an empty directory and \
+         start it with --join"
+    )]
+    OtherCluster(u64),
+    #[error("node {0} has another disk than the one it joined with")]
+    OtherDisk(u64),
+    #[error("{text}", text = removed(*.0))]
+    Removed(u64),
+    #[error("node {0} is no member by what this node knows")]
+    NotMember(u64),
+    #[error(
+        "node {0} is not in this node's --cluster: all members must be started with the same list"
+    )]
+    NotListed(u64),
+}
+
 impl Identity {
     /// The hello to a peer.
     pub fn hello(&self, to: u64, purpose: Purpose) -> Hello {
@@ -224,30 +269,24 @@ impl Identity {
     /// Checks what a peer says of itself; `known` is the highest incarnation heard of it.
     ///
     /// # Errors
-    /// A sentence that is sent back and logged.
-    pub fn check(&self, hello: &Hello, known: u64) -> Result<Heard, String> {
+    /// The reason for refusing the peer.
+    pub(super) fn check(&self, hello: &Hello, known: u64) -> Result<Heard, HandshakeError> {
         let (own, peer) = (self.node_id, hello.from);
         if hello.protocol < PROTOCOL_OLDEST {
-            return Err(format!(
-                "node {peer} speaks version {} between nodes, this one {PROTOCOL_OLDEST} to {PROTOCOL}",
-                hello.protocol
-            ));
+            return Err(HandshakeError::OldProtocol { peer, protocol: hello.protocol });
         }
         if hello.to != own {
-            return Err(format!(
-                "node {peer} meant to reach node {}, but this is node {own}: check --cluster",
-                hello.to
-            ));
+            return Err(HandshakeError::WrongNode { peer, meant: hello.to, own });
         }
         if peer == own || peer == 0 {
-            return Err(format!("a peer calls itself node {peer}: check --node-id"));
+            return Err(HandshakeError::InvalidId(peer));
         }
         if hello.level < self.level_reached {
-            return Err(format!(
-                "node {peer} runs a release that knows semantics levels up to {}, and the cluster has come to level {}: start it with the \
-                 release that the others run",
-                hello.level, self.level_reached
-            ));
+            return Err(HandshakeError::OlderRelease {
+                peer,
+                level: hello.level,
+                needed: self.level_reached,
+            });
         }
         // Starts are counted in the upper half, and each draws the lower one: two draws for one start are of two directories.
         let (start, last) = (hello.incarnation >> 32, known >> 32);
@@ -255,35 +294,28 @@ impl Identity {
             hello.incarnation < known || (start == last && hello.incarnation != known && last > 0);
         if older && !is_planted(Canary::OlderCopyTaken) {
             coverage::reached(Mark::OlderCopyRefused);
-            return Err(format!(
-                "node {peer} says that this is its start number {start}, but the cluster knows another one with number {last}: \
-                 its disk went back in time. Its data directory is an older copy, which has lost what it promised: start it \
-                 with the newest one, or replace node {peer} by a new one with an empty directory (steadfast cluster replace)"
-            ));
+            return Err(HandshakeError::OlderCopy { peer, start, last });
         }
-        let storage = hello.storage().ok_or("a hello without a storage id")?;
+        let storage = hello.storage().ok_or(HandshakeError::NoStorageId)?;
         if hello.record.is_empty() {
             return Ok(Heard::Forming(storage));
         }
-        let record = Record::decode(&hello.record).ok_or("a hello with a broken record")?;
-        let roster = Roster::decode(&hello.roster).ok_or("a hello with a broken roster")?;
+        let record = Record::decode(&hello.record).ok_or(HandshakeError::BrokenRecord)?;
+        let roster = Roster::decode(&hello.roster).ok_or(HandshakeError::BrokenRoster)?;
         // Its id is told to anybody; the storage ids in it only to members.
         if let Some(own) = &self.record
             && *own != record
         {
-            return Err(format!(
-                "node {peer} belongs to another cluster: check --cluster of both. If one of them is new, give it an empty directory and \
-                 start it with --join"
-            ));
+            return Err(HandshakeError::OtherCluster(peer));
         }
         let is_new = self.record.is_none() || self.is_news(&roster);
         let told = || roster.storage_of(peer).filter(|_| is_new && !self.roster.is_gone(peer));
         match self.storage_of(peer).or_else(told) {
             Some(known) if known == storage => Ok(Heard::Formed { record, roster }),
             Some(_) if is_planted(Canary::WipedNodeTaken) => Ok(Heard::Formed { record, roster }),
-            Some(_) => Err(format!("node {peer} has another disk than the one it joined with")),
-            None if self.roster.is_gone(peer) => Err(removed(peer)),
-            None => Err(format!("node {peer} is no member by what this node knows")),
+            Some(_) => Err(HandshakeError::OtherDisk(peer)),
+            None if self.roster.is_gone(peer) => Err(HandshakeError::Removed(peer)),
+            None => Err(HandshakeError::NotMember(peer)),
         }
     }
 
@@ -373,8 +405,9 @@ mod tests {
         let (one, two) = (identity(1, record.clone()), identity(2, None));
         let hello = one.hello(2, Purpose::Messages);
         assert!(matches!(two.check(&hello, 5), Ok(Heard::Formed { .. })));
-        let refused =
-            |hello: Hello, known| two.check(&hello, known).expect_err("it must be refused");
+        let refused = |hello: Hello, known| {
+            two.check(&hello, known).expect_err("it must be refused").to_string()
+        };
         assert!(refused(Hello { to: 3, ..hello.clone() }, 0).contains("node 3"));
         assert!(refused(hello.clone(), 6).contains("back in time"));
         assert!(refused(Hello { protocol: 4, ..hello.clone() }, 0).contains("version 4"));
@@ -384,7 +417,7 @@ mod tests {
         let disk = Bytes::copy_from_slice(&77_u128.to_le_bytes());
         assert!(refused(Hello { storage_id: disk, ..hello.clone() }, 0).contains("another disk"));
         let other = identity(2, Some(Record::alone(2, 2)));
-        assert!(other.check(&hello, 0).expect_err("another cluster").contains("another cluster"));
+        assert!(matches!(other.check(&hello, 0), Err(HandshakeError::OtherCluster(1))));
     }
 
     /// A cluster says that an id was removed to the disk that had it, and only to that; to another cluster it says nothing, and that one

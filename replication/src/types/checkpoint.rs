@@ -63,3 +63,16 @@ pub enum StateHealth {
     /// Another state has won. The node does not serve until its state is replaced.
     Diverged = 2,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Entries that come slowly are compared at the first of each period, whatever their number.
+    #[test]
+    fn log_time_makes_checkpoints() {
+        let is = |index, before, after| is_checkpoint(index, UnixMillis(before), UnixMillis(after));
+        assert!(is(64, 5, 5) && !is(65, 5, 5) && !is(65, 5, 9_999));
+        assert!(is(65, 9_999, 10_000) && is(66, 10_000, 75_000) && !is(67, 75_000, 79_999));
+    }
+}

@@ -96,7 +96,9 @@ impl Three {
                         let index = entries.last().expect("there is one").index;
                         follows.push((id, Input::Applied { index, passed: 0, registered: false }));
                     }
-                    Output::ChangeRefused { ticket, why } => self.refused.push((ticket, why)),
+                    Output::ChangeRefused { ticket, why } => {
+                        self.refused.push((ticket, why.to_string()))
+                    }
                     other => self.said.push(other),
                 }
             }

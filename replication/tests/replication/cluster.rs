@@ -267,8 +267,8 @@ impl World {
                 | Output::Rejoined => {
                     unreachable!("no state was compared, and no log lost")
                 }
-                Output::RepeatedDivergence(text) | Output::LogLost(text) | Output::Fatal(text) => {
-                    panic!("node {id}: {text}")
+                Output::RepeatedDivergence(_) | Output::LogLost(_) | Output::Fatal(_) => {
+                    panic!("node {id}: {output:?}")
                 }
             }
         }

@@ -488,6 +488,22 @@ fn foreign_directories_are_refused() {
     });
 }
 
+/// A member list that cannot be decoded is refused. Read as empty, it would make a member of several nodes act as if it were alone.
+#[test]
+fn an_unknown_member_list_is_refused() {
+    run(async {
+        let net = MemoryNet::new();
+        let node = Running::start(&net, config(1, &[]), MemoryDisk::default()).await;
+        let disk = node.expect("it opens").stop().await;
+        let opened = storage::open(disk.clone(), config(1, &[]).log).await;
+        let (mut store, _) = opened.expect("it is intact");
+        let meta = storage::NodeMeta { roster: b"unknown".to_vec(), ..store.meta().clone() };
+        store.save_meta(meta).await.expect("there is room");
+        let started = Running::start(&net, config(1, &[]), disk).await;
+        assert!(matches!(started, Err(driver::OpenError::UnknownMembers)));
+    });
+}
+
 /// A disk that became full keeps no node from starting, again and again: what it kept for this is enough. Without that it says
 /// what is the matter, and no word that would lead to a second data directory.
 #[test]

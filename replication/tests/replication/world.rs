@@ -596,7 +596,7 @@ async fn serve(
             }
             Outlet::Holders { holders, .. } => seen.holders = holders,
             Outlet::StatusChanged | Outlet::SnapshotRead(_) => {}
-            Outlet::Fatal(text) => seen.end = Some(Err(text)),
+            Outlet::Fatal(error) => seen.end = Some(Err(error.to_string())),
             Outlet::Stopped => seen.end = Some(Ok(())),
         }
         let known = seen.machine.gateways.get(&own.0).filter(|(inc, _)| *inc == own.1);

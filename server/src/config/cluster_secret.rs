@@ -35,7 +35,8 @@ impl Config {
             )
         };
         let text = text.map_err(|error| unusable(&error.to_string()))?;
-        self.cluster_secret = ClusterSecret::parse(&text).map_err(unusable)?;
+        self.cluster_secret =
+            ClusterSecret::parse(&text).map_err(|error| unusable(&error.to_string()))?;
         let is_weak = text.lines().any(|line| (1..ADVISED_BYTES_MIN).contains(&line.trim().len()));
         Ok(is_weak.then(|| {
             format!("the cluster secret in {source} is short enough to be guessed: {ADVICE}")

@@ -543,7 +543,7 @@ impl<C: Clock> Shell<C> {
                 self.watch_leader();
                 self.wakes.flush.notify_one();
             }
-            Outlet::Fatal(text) => self.stop(Err(text)),
+            Outlet::Fatal(error) => self.stop(Err(error.to_string())),
             Outlet::Stopped => self.stop(Ok(())),
         }
     }

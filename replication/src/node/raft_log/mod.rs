@@ -103,6 +103,11 @@ impl LogView {
         self.lacks_snapshot.take()
     }
 
+    /// The index before the first entry that memory or the disk still holds.
+    pub(crate) fn before_first(&self) -> u64 {
+        self.on_disk.floor()
+    }
+
     /// The last entry that is not in memory.
     pub(crate) fn base_index(&self) -> u64 {
         self.base_index

@@ -32,7 +32,7 @@ pub(in crate::storage) fn latest(mut scans: Vec<Scan>, snapshot: (u64, u64)) -> 
     let at = scans.iter().rposition(holds).or_else(|| scans.iter().rposition(follows));
     let at = at.or_else(|| scans.iter().rposition(|scan| scan.begun)).unwrap_or(0);
     let others = scans.split_off((at + 1).min(scans.len()));
-    let mut scan = scans.pop().unwrap_or_default();
+    let mut scan = scans.pop().expect("a log has at least one stretch");
     let others = scans.iter().chain(&others).flat_map(|other| &other.facts);
     scan.stale.extend(others.map(|facts| facts.segment));
     scan

@@ -76,7 +76,7 @@ pub enum Barred {
 impl NodeMeta {
     /// Whether others are members of its cluster, as far as was known when this was written.
     pub(crate) fn is_one_of_several(&self) -> bool {
-        Roster::decode(&self.roster).unwrap_or_default().ids().len() > 1
+        Roster::decode(&self.roster).is_some_and(|roster| roster.ids().len() > 1)
     }
 
     fn encode(&self, group: u64, birth: u64) -> Vec<u8> {

@@ -85,7 +85,7 @@ fn is_zero_from(disk: &impl Disk, name: &str, mut at: u64) -> Result<bool, Store
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         let read = file.read_at(&mut chunk, at).doing(doing)?;
-        let bytes = chunk.get(..read).unwrap_or_default();
+        let bytes = &chunk[..read];
         if bytes.is_empty() || bytes.iter().any(|byte| *byte != 0) {
             return Ok(bytes.is_empty());
         }

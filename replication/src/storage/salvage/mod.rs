@@ -142,7 +142,10 @@ impl<D: Disk> Salvage<D> {
 
     /// The last entry whose state can be rebuilt.
     pub fn end(&self) -> Position {
-        self.states().map(|state| self.end_from(state)).max().unwrap_or_default()
+        self.states()
+            .map(|state| self.end_from(state))
+            .max()
+            .expect("the empty state is always among them")
     }
 
     /// Whether [`Self::end`] is the last entry that the node wrote, as far as the directory can prove.

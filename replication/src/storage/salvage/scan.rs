@@ -37,7 +37,7 @@ impl Run {
     /// The last entry.
     pub(super) fn end(&self) -> Position {
         let index = self.range.last;
-        Position { term: self.term_at(index).unwrap_or(0), index }
+        Position { term: self.term_at(index).expect("a run is never empty"), index }
     }
 
     /// Whether the entries can be applied to the state at this position.

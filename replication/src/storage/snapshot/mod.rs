@@ -214,7 +214,7 @@ pub(super) fn load(
 /// Whose a file is and when it says that it was made; none if its head can't be read.
 pub(super) fn written_in(disk: &impl Disk, name: &str) -> Result<Option<(u128, u64)>, StoreError> {
     let front = read_front(disk, name, HEAD_BYTES_MAX)?;
-    let storage_id = Reader(front.get(MAGIC.len()..).unwrap_or_default()).u128();
+    let storage_id = front.get(MAGIC.len()..).and_then(|rest| Reader(rest).u128());
     let id_and_head = storage_id.and_then(|id| Some((id, decode_head(&front, id)?.0)));
     let id_and_head = id_and_head.filter(|(_, head)| name == self::name(head.meta.index));
     Ok(id_and_head.map(|(id, head)| (id, head.birth)))

@@ -23,6 +23,7 @@
 //! it is kept), flag 4 the *reach* (the last index before this group). Each segment's first record has flags 1 and 4, so that
 //! the segments before it can be deleted, and so that a snapshot that is gone is noticed.
 
+use bitflags::bitflags;
 use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_planted};
 
@@ -39,6 +40,16 @@ const SEGMENT_MAGIC: &[u8; 8] = b"SFSEG\0\0\x02";
 const HEAD_COVERED: usize = 36;
 const PROLOGUE_BYTES_MAX: usize = 49;
 pub(in crate::storage) const RECORD_MARK: u32 = 0x5245_4346;
+
+bitflags! {
+    /// The fields of a `Prologue` that a record holds.
+    #[derive(Clone, Copy)]
+    struct Fields: u8 {
+        const HARD_STATE = 1;
+        const BASE = 2;
+        const REACH = 4;
+    }
+}
 
 /// A segment's header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -131,11 +142,11 @@ pub(super) fn encode_group(
     let start = out.len();
     out.resize(start + RECORD_HEAD_BYTES, 0);
     let Prologue { hard_state, base, reach } = prologue;
-    out.push(
-        u8::from(hard_state.is_some())
-            | u8::from(base.is_some()) << 1
-            | u8::from(reach.is_some()) << 2,
-    );
+    let mut fields = Fields::empty();
+    fields.set(Fields::HARD_STATE, hard_state.is_some());
+    fields.set(Fields::BASE, base.is_some());
+    fields.set(Fields::REACH, reach.is_some());
+    out.push(fields.bits());
     if let Some(hard_state) = hard_state {
         out.extend(hard_state.term.to_le_bytes());
         out.extend(hard_state.vote.to_le_bytes());
@@ -153,7 +164,7 @@ pub(super) fn encode_group(
         out.extend((entry.payload.len() as u32).to_le_bytes());
         out.extend_from_slice(&entry.payload);
     }
-    let body = out.get(start + RECORD_HEAD_BYTES..).unwrap_or_default();
+    let body = &out[start + RECORD_HEAD_BYTES..];
     let mut head = [0; RECORD_HEAD_BYTES];
     let fields: [&[u8]; 6] = [
         &RECORD_MARK.to_le_bytes(),
@@ -168,12 +179,8 @@ pub(super) fn encode_group(
         *to = *from;
     }
     let crc = head_checksum(&head, place);
-    for (to, from) in head.iter_mut().skip(HEAD_COVERED).zip(crc.to_le_bytes()) {
-        *to = from;
-    }
-    if let Some(to) = out.get_mut(start..start + RECORD_HEAD_BYTES) {
-        to.copy_from_slice(&head);
-    }
+    head[HEAD_COVERED..].copy_from_slice(&crc.to_le_bytes());
+    out[start..start + RECORD_HEAD_BYTES].copy_from_slice(&head);
     out.resize(start + bytes, 0);
 }
 
@@ -190,7 +197,7 @@ fn padded(bytes: usize) -> usize {
 fn head_checksum(head: &[u8], place: Place) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&place.storage_id.to_le_bytes());
-    hasher.update(head.get(..HEAD_COVERED).unwrap_or_default());
+    hasher.update(&head[..HEAD_COVERED]);
     hasher.finalize()
 }
 
@@ -216,16 +223,16 @@ pub(in crate::storage) fn decode_group(bytes: &Bytes, place: Place) -> Option<Gr
         return None;
     }
     let mut reader = Reader(body);
-    let flags = reader.u8().filter(|flags| *flags < 8)?;
+    let fields = Fields::from_bits(reader.u8()?)?;
     let mut prologue = Prologue::default();
-    if flags & 1 != 0 {
+    if fields.contains(Fields::HARD_STATE) {
         let (term, vote, commit) = (reader.u64()?, reader.u64()?, reader.u64()?);
         prologue.hard_state = Some(HardState { term, vote, commit });
     }
-    if flags & 2 != 0 {
+    if fields.contains(Fields::BASE) {
         prologue.base = Some((reader.u64()?, reader.u64()?));
     }
-    if flags & 4 != 0 {
+    if fields.contains(Fields::REACH) {
         prologue.reach = Some(reader.u64()?);
     }
     let mut entries = Vec::new();

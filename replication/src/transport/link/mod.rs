@@ -24,7 +24,7 @@ pub use admission::Admission;
 use snapshot::{Arriving, Failing, Transfers};
 
 use super::frame::{self, FRAME_BYTES_MAX, GREETING_BYTES_MAX, Incoming, invalid, within};
-use super::handshake::{Held, Hello, Identity, Purpose, Welcome};
+use super::handshake::{HandshakeError, Held, Hello, Identity, Purpose, Welcome};
 use super::queue::{Monotonic, Queue, Waiting};
 use crate::membership::bootstrap::{Claim, Heard};
 use crate::membership::{Member, Roster};
@@ -287,7 +287,7 @@ async fn receive<N: Net>(shared: &Shared<N>, stream: N::Stream) -> io::Result<()
     let peer = hello.from;
     let verdict = shared.judge(&hello);
     let own_formed = shared.identity.borrow().record.is_some();
-    let refusal = verdict.as_ref().err().cloned().unwrap_or_default();
+    let refusal = verdict.as_ref().err().map_or_else(String::new, ToString::to_string);
     let mut welcome = shared.identity.borrow().welcome(&hello, refusal);
     if let Some(own) = &mut welcome.hello {
         own.initial_list = shared.initial_list();
@@ -417,8 +417,8 @@ async fn greet<N: Net>(
     if !welcome.refusal.is_empty() {
         return Err(invalid("the peer refuses the link"));
     }
-    let heard = shared.judge(&theirs).map_err(|text| {
-        shared.log_refusal(peer.id, &text);
+    let heard = shared.judge(&theirs).map_err(|error| {
+        shared.log_refusal(peer.id, &error.to_string());
         invalid("the peer is not ours")
     })?;
     shared.tell_greeting(&theirs).await?;
@@ -512,12 +512,12 @@ impl<N: Net> Shared<N> {
     }
 
     /// Checks a peer's words and remembers its incarnation.
-    fn judge(&self, hello: &Hello) -> Result<Heard, String> {
+    fn judge(&self, hello: &Hello) -> Result<Heard, HandshakeError> {
         let heard = self.check(hello);
         match &heard {
-            Err(text) => {
+            Err(error) => {
                 coverage::reached(Mark::LinkRefused);
-                self.log_refusal(hello.from, text);
+                self.log_refusal(hello.from, &error.to_string());
             }
             // It is heard out all the same: the answer tells it what is wrong.
             Ok(Heard::Forming(storage)) if self.joined_with_another(hello.from, *storage) => {
@@ -529,20 +529,18 @@ impl<N: Net> Shared<N> {
         heard
     }
 
-    fn check(&self, hello: &Hello) -> Result<Heard, String> {
+    fn check(&self, hello: &Hello) -> Result<Heard, HandshakeError> {
         let peer = hello.from;
-        let storage = hello.storage().unwrap_or_default();
         let highest = self.highest(peer, hello);
         let heard = self.identity.borrow().check(hello, highest)?;
+        let storage = hello.storage().ok_or(HandshakeError::NoStorageId)?;
         let mut identity = self.identity.borrow_mut();
         let is_formed = identity.record.is_some();
         let (has_list, is_listed) =
             (self.admission.forms_with_others(), self.admission.lists(peer));
         // A forming peer is answered, so that both nodes can show both lists.
         if !is_formed && has_list && !is_listed && matches!(heard, Heard::Formed { .. }) {
-            return Err(format!(
-                "node {peer} is not in this node's --cluster: all members must be started with the same list"
-            ));
+            return Err(HandshakeError::NotListed(peer));
         }
         if let Heard::Formed { roster, .. } = &heard
             && is_formed
@@ -568,7 +566,7 @@ impl<N: Net> Shared<N> {
 
     /// Says what a peer's greeting tells of its release and its start. Whoever has an empty disk and a member's id does not speak for that.
     async fn tell_greeting(&self, hello: &Hello) -> io::Result<()> {
-        if self.joined_with_another(hello.from, hello.storage().unwrap_or_default()) {
+        if hello.storage().is_some_and(|storage| self.joined_with_another(hello.from, storage)) {
             return Ok(());
         }
         let (peer, incarnation, level) = (hello.from, hello.incarnation, hello.level);

@@ -270,7 +270,7 @@ impl World {
     pub(crate) async fn report(&mut self) -> Option<LogDone> {
         let report = self.done.recv().await;
         match &report {
-            Some(LogDone::Fatal(text)) => self.fatal = Some(text.clone()),
+            Some(LogDone::Fatal(error)) => self.fatal = Some(error.to_string()),
             Some(LogDone::Appended { number } | LogDone::Installed { number, .. })
                 if *number == self.number =>
             {

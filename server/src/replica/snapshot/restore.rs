@@ -83,7 +83,7 @@ impl<C: Clock> Shell<C> {
         self.note_step(began);
         if let Err(error) = read {
             let why = self.judge(index, Err(error)).err().unwrap_or_default();
-            self.send(Intake::RestoreFailed { why });
+            self.send(Intake::RestoreFailed { why: why.into() });
             return false;
         }
         true
@@ -99,7 +99,7 @@ impl<C: Clock> Shell<C> {
                 self.restore = None;
                 self.put_in_place(index, machine);
             }
-            Err(why) => self.send(Intake::RestoreFailed { why }),
+            Err(why) => self.send(Intake::RestoreFailed { why: why.into() }),
         }
     }
 

@@ -132,8 +132,8 @@ pub enum LogDone {
     },
     /// The own snapshot could not be saved; the log goes on without it.
     SnapshotFailed {
-        /// Why, for people.
-        why: String,
+        /// The cause.
+        why: StoreError,
     },
     /// The own snapshot was given up: its state did not come to its end, or one that was received took its place.
     SnapshotAbandoned,
@@ -178,8 +178,8 @@ pub enum LogDone {
     MetaSaved,
     /// There was no room for it, and the one before is still there.
     MetaWithoutRoom,
-    /// The log can't go on; the node must stop. A sentence for people.
-    Fatal(String),
+    /// The log can't go on; the node must stop.
+    Fatal(StoreError),
     /// Synced and closed.
     Closed,
 }
@@ -279,8 +279,7 @@ pub async fn write_loop<D: Disk>(
             Ok(false) => return,
             Err(error) => {
                 coverage::reached(Mark::LogStopped);
-                let text = format!("the log can't go on: {error}");
-                writer.report(LogDone::Fatal(text)).await;
+                writer.report(LogDone::Fatal(error)).await;
                 return;
             }
         }

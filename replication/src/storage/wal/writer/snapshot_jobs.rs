@@ -98,7 +98,7 @@ impl<D: Disk> Writer<D> {
         };
         remove_if_there(&*self.store.disk, &snapshot::own_part_name(saving.meta.index))?;
         coverage::reached(Mark::SnapshotNotSaved);
-        self.report(LogDone::SnapshotFailed { why: error.to_string() }).await;
+        self.report(LogDone::SnapshotFailed { why: error }).await;
         Ok(())
     }
 

@@ -1,201 +1,21 @@
-//! The border between the event loop (which owns the state machine and the clients) and the replication driver
-//! (which owns raft, the log and the peers): two bounded channels and one block of published figures.
-//! Batches cross once per turn of the loop. Neither side ever waits for the other while it holds something up:
-//! the number of messages under way is bounded by protocol, so that a full channel is a broken invariant.
+//! The status that the driver publishes and that any thread may read.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_planted};
-use steadfast_core::base::stamp::{Stamp, WallOffset};
-use tokio::sync::mpsc;
+use steadfast_core::base::stamp::WallOffset;
 
+use super::KnownMember;
 use crate::histogram::Durations;
-use crate::membership::{Goal, Member};
 use crate::ports::Clock;
 use crate::secret::HOW_TO_PROVIDE;
-use crate::storage::{Piece, Reading};
-use crate::types::{Checkpoint, Committed, Role, StateHealth};
+use crate::types::{Role, StateHealth};
 
-/// Capacity of both channels, in messages. Larger than all that the protocol lets be under way at once: the parts of one request
-/// cross together, and those of the largest that may be (1 GiB by default) are some 4,100.
-pub const CHANNEL_MESSAGES_MAX: usize = 16 * 1024;
-/// Parcels that the event loop may have handed over and not yet seen applied.
-pub const PARCELS_INFLIGHT_MAX: usize = 64;
-/// Bytes of those parcels, after which the event loop keeps requests to itself.
-pub const PARCELS_INFLIGHT_BYTES_MAX: usize = 16 << 20;
-
-/// Changes of members that were refused and are remembered.
+/// How many refused membership changes are remembered.
 const REFUSALS_KEPT: usize = 32;
-
-/// From the event loop to replication.
-#[derive(Debug)]
-pub enum Intake {
-    /// A numbered parcel of this gateway: `op` is an encoded parcel op (`steadfast_core::entry`), bound to its number
-    /// for the incarnation's life. Replication keeps it and sends it again until `Applied` says that it was passed.
-    Parcel {
-        /// The number; starts at 1 and has no gaps within an incarnation.
-        sequence: u64,
-        /// The encoded op.
-        op: Bytes,
-    },
-    /// Wants a read index for everything that was invoked before this message. At most one is under way;
-    /// `round` is never used twice, also not for a retry (replication makes fresh raft contexts of its own).
-    Read {
-        /// Name of the round, answered by `Outlet::ReadIndex`.
-        round: u64,
-    },
-    /// A deadline has passed by the log clock: the leader proposes a tick. Ignored elsewhere.
-    Tick,
-    /// Wants to know which member has how much of the log on its disk. The leader says it; without one, or if a message gets lost, nobody
-    /// does: whoever wants to know asks again.
-    Holders {
-        /// Named in the answer. Numbers rise.
-        question: u64,
-    },
-    /// Wants the log synced, up to an entry that was applied: for nodes that answer before they sync.
-    Sync {
-        /// The entry.
-        index: u64,
-    },
-    /// The state machine has applied all entries up to `index`.
-    Applied {
-        /// Applied index.
-        index: u64,
-        /// Highest of this incarnation's sequence numbers that the state machine has passed.
-        passed: u64,
-        /// Whether this node's incarnation is registered in the state.
-        registered: bool,
-    },
-    /// The state machine has applied an entry at which all nodes compare their states (`is_checkpoint`).
-    Checkpoint(Checkpoint),
-    /// The state was restored from a snapshot, or from the log as it was found, and knows these gateways.
-    Restored {
-        /// Index of the state.
-        index: u64,
-        /// The last stamp in it.
-        stamp: Stamp,
-        /// What entries mean from there on: the state's semantics level.
-        level: u32,
-        /// (node, incarnation, last parcel passed).
-        gateways: Vec<(u64, u64, u64)>,
-    },
-    /// It could not be: its pieces are no state, or ended too early, as they do where the log ends.
-    RestoreFailed {
-        /// Why this node must stop, unless it does already.
-        why: String,
-    },
-    /// The pieces asked for by `Outlet::TakeSnapshot` are those of the state at `index`.
-    SnapshotBegun {
-        /// Index that the state is at.
-        index: u64,
-    },
-    /// Take a snapshot, however little log there is.
-    Save,
-    /// Wants to read the newest snapshot; answered by `Outlet::SnapshotRead`, in the order of the questions.
-    ReadSnapshot,
-    /// From now on a node may be silent for so long (`ReplicationConfig::session_time`).
-    SessionTime(Duration),
-    /// If this node leads, another is to lead, and this one goes on. Nothing happens if nobody can.
-    HandOver {
-        /// Who; none for whoever has most of the log.
-        to: Option<u64>,
-    },
-    /// If this node leads: other members.
-    Change {
-        /// Names it in `Status::change_refusals`.
-        ticket: u64,
-        /// Which.
-        change: MembershipChange,
-    },
-    /// Sync, hand over what can be handed over, stop.
-    Shutdown,
-}
-
-/// What an operator asks of the leader.
-#[derive(Debug, Clone)]
-pub enum MembershipChange {
-    /// Calls a new node, and adds it once it has said which disk it has.
-    Add {
-        /// Who it is, and where.
-        member: Member,
-        /// What it is to become.
-        goal: Goal,
-    },
-    /// A learner is to become a voter.
-    Promote {
-        /// Its id.
-        id: u64,
-    },
-    /// A member goes.
-    Remove {
-        /// Its id.
-        id: u64,
-    },
-}
-
-/// A member, as the event loop knows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KnownMember {
-    /// Its id.
-    pub id: u64,
-    /// Host for peers; empty if nobody has said.
-    pub host: String,
-    /// Port for peers.
-    pub port: u16,
-    /// Whether it is a voter; otherwise it learns.
-    pub votes: bool,
-}
-
-/// From replication to the event loop.
-#[derive(Debug)]
-pub enum Outlet {
-    /// Committed entries that are durable here, in order, without gaps.
-    Apply {
-        /// The entries. An empty payload is raft's own and only moves the applied index.
-        entries: Vec<Committed>,
-    },
-    /// The state of a snapshot replaces the own one (a start, an install from the leader, or a repair, which may lower the index).
-    Restore {
-        /// Index of the state.
-        index: u64,
-        /// The snapshot's bytes, verified, in order. The last of them are missing if they can't be read any more.
-        pieces: mpsc::Receiver<Bytes>,
-    },
-    /// The log was replayed, at a start or after a repair: answer `Intake::Restored`, as after `Restore`.
-    Replayed,
-    /// Answer to `Intake::Read`: the state at `index` or later may answer the reads of the round.
-    ReadIndex {
-        /// The round.
-        round: u64,
-        /// Commit index, confirmed after the round began: by a quorum, or by a leader's lease.
-        index: u64,
-    },
-    /// Answer to `Intake::Holders`.
-    Holders {
-        /// What was asked.
-        question: u64,
-        /// Each member, and up to which committed entry its disk has the log at least.
-        holders: Vec<(u64, u64)>,
-    },
-    /// Send `Intake::SnapshotBegun`, and the state as it is then into `pieces`, in order, while commands go on. Once `pieces` is closed
-    /// nobody wants it any more; who drops it before the last piece gives it up.
-    TakeSnapshot {
-        /// Where the state goes.
-        pieces: mpsc::Sender<Piece>,
-    },
-    /// Answer to `Intake::ReadSnapshot`; none if there is none, or it can't be read, and another is needed.
-    SnapshotRead(Option<Reading>),
-    /// Role, leader or space changed: look at `Status` again.
-    StatusChanged,
-    /// This node must stop. The text says what happened, what was not lost, what to do.
-    Fatal(String),
-    /// Answer to `Intake::Shutdown`: the log is synced and closed.
-    Stopped,
-}
 
 /// Figures that replication publishes for the event loop. Plain atomics: each stands for itself, but for the lease and the commit index
 /// (see `lease_index`).
@@ -229,13 +49,13 @@ pub struct Status {
     /// The last leader that was known.
     last_leader_id: AtomicU64,
     /// The peers to which a link is up.
-    connected: std::sync::Mutex<BTreeSet<u64>>,
+    connected: Mutex<BTreeSet<u64>>,
     /// Peers that have rejected this node's cluster secret since their link was last up.
-    rejecting: std::sync::Mutex<BTreeSet<u64>>,
-    waiting: std::sync::Mutex<String>,
-    members: std::sync::Mutex<(Vec<KnownMember>, Vec<u64>)>,
+    rejecting: Mutex<BTreeSet<u64>>,
+    waiting: Mutex<String>,
+    members: Mutex<(Vec<KnownMember>, Vec<u64>)>,
     tickets: AtomicU64,
-    refusals: std::sync::Mutex<VecDeque<(u64, String)>>,
+    refusals: Mutex<VecDeque<(u64, String)>>,
     commits: Durations,
     syncs: OnceLock<Arc<Durations>>,
 }
@@ -431,33 +251,27 @@ impl Status {
 
     /// Whether the link to a peer is up.
     pub fn is_connected(&self, peer: u64) -> bool {
-        self.connected.lock().is_ok_and(|connected| connected.contains(&peer))
+        lock(&self.connected).contains(&peer)
     }
 
     /// Publishes it.
     pub fn set_connected(&self, peer: u64, up: bool) {
-        if up && let Ok(mut rejecting) = self.rejecting.lock() {
-            rejecting.remove(&peer);
-        }
-        if let Ok(mut connected) = self.connected.lock() {
-            if up {
-                connected.insert(peer)
-            } else {
-                connected.remove(&peer)
-            };
+        if up {
+            lock(&self.rejecting).remove(&peer);
+            lock(&self.connected).insert(peer);
+        } else {
+            lock(&self.connected).remove(&peer);
         }
     }
 
     /// Records that a member has rejected this node's cluster secret.
     pub(crate) fn note_rejected_secret(&self, peer: u64) {
-        if let Ok(mut rejecting) = self.rejecting.lock() {
-            rejecting.insert(peer);
-        }
+        lock(&self.rejecting).insert(peer);
     }
 
     /// The reason and the remedy, if this node has no link to a majority and a voter has rejected its secret.
     fn secret_problem(&self) -> Option<String> {
-        let rejecting = self.rejecting.lock().ok()?.clone();
+        let rejecting = lock(&self.rejecting).clone();
         if rejecting.is_empty() {
             return None;
         }
@@ -479,26 +293,22 @@ impl Status {
 
     /// Only these are peers now: the others have no link any more.
     pub fn keep_connected(&self, peers: &BTreeSet<u64>) {
-        if let Ok(mut connected) = self.connected.lock() {
-            connected.retain(|peer| peers.contains(peer));
-        }
+        lock(&self.connected).retain(|peer| peers.contains(peer));
     }
 
     /// Who is a member, in the order of the ids; nobody before the cluster has formed.
     pub fn members(&self) -> Vec<KnownMember> {
-        self.members.lock().map(|members| members.0.clone()).unwrap_or_default()
+        lock(&self.members).0.clone()
     }
 
     /// Whether this node was a member once, and is none any more.
     pub fn is_former_member(&self, id: u64) -> bool {
-        self.members.lock().is_ok_and(|members| members.1.contains(&id))
+        lock(&self.members).1.contains(&id)
     }
 
     /// Publishes both.
     pub(crate) fn set_members(&self, known: Vec<KnownMember>, former: Vec<u64>) {
-        if let Ok(mut members) = self.members.lock() {
-            *members = (known, former);
-        }
+        *lock(&self.members) = (known, former);
     }
 
     /// A number for a change of members that is asked for. Never 0.
@@ -508,32 +318,55 @@ impl Status {
 
     /// The last changes of members that were not made, by their tickets, and why.
     pub fn change_refusals(&self) -> Vec<(u64, String)> {
-        self.refusals.lock().map(|all| all.iter().cloned().collect()).unwrap_or_default()
+        lock(&self.refusals).iter().cloned().collect()
     }
 
     /// Publishes one.
     pub(crate) fn refuse_change(&self, ticket: u64, why: &str) {
-        if let Ok(mut refusals) = self.refusals.lock() {
-            refusals.push_back((ticket, why.to_owned()));
-            if refusals.len() > REFUSALS_KEPT {
-                refusals.pop_front();
-            }
+        let mut refusals = lock(&self.refusals);
+        refusals.push_back((ticket, why.to_owned()));
+        if refusals.len() > REFUSALS_KEPT {
+            refusals.pop_front();
         }
     }
 
     /// Why this node cannot serve yet, for people (empty if nothing is amiss).
     pub fn waiting(&self) -> String {
-        self.secret_problem()
-            .unwrap_or_else(|| self.waiting.lock().map(|text| text.clone()).unwrap_or_default())
+        self.secret_problem().unwrap_or_else(|| lock(&self.waiting).clone())
     }
 
     /// Publishes it; answers whether it is another reason than before.
     pub fn set_waiting(&self, text: &str) -> bool {
-        let Ok(mut waiting) = self.waiting.lock() else { return false };
+        let mut waiting = lock(&self.waiting);
         let is_news = *waiting != text;
         if is_news {
             text.clone_into(&mut waiting);
         }
         is_news
+    }
+}
+
+/// Locks a field of `Status`. No update leaves a value half changed, so the value is still valid after a thread has panicked.
+fn lock<T>(field: &Mutex<T>) -> MutexGuard<'_, T> {
+    field.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A panic of another thread does not make the cluster look empty.
+    #[test]
+    fn a_poisoned_lock_keeps_its_value() {
+        let status = Status::default();
+        let member = KnownMember { id: 1, host: "one".to_owned(), port: 1, votes: true };
+        status.set_members(vec![member.clone()], vec![2]);
+        let poison = || {
+            let _guard = status.members.lock();
+            panic!("while the lock is held");
+        };
+        assert!(std::panic::catch_unwind(poison).is_err() && status.members.is_poisoned());
+        assert_eq!(status.members(), [member]);
+        assert!(status.is_former_member(2));
     }
 }
