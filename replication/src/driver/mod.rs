@@ -1,8 +1,13 @@
-//! The one async loop that owns the node: it waits, drains everything that has come, steps the node with it, and carries out
-//! what the node puts out. `open` leads from a data directory to a driver and a log writer that are ready to run; `members` keeps the
-//! links in step with who is a member.
+//! The async loop that owns the `Node` and does its I/O. Each turn it takes all waiting inputs from the log writer, the event loop and the
+//! peers, steps the node, publishes the `Status`, and then carries out the node's outputs. It never waits for the event loop.
 //!
-//! Contract: figures in `Status` are published before any message that relies on them; nothing here waits for the event loop.
+//! The status is published before any message leaves that relies on it: the commit index first, then the lease.
+//!
+//! * `open` recovers a data directory and draws a new incarnation, which is synced before it is used. Its upper half counts starts and its
+//!   lower half is random, so that an old copy of a directory never reuses one.
+//! * `bootstrap` runs until the node belongs to a cluster. After that, `members` keeps the links and the stored identity up to date.
+//! * `outbound` orders the messages to the event loop, and `wal_queue` those to the log writer.
+//! * `divergence`, `match_index` and `commit_latency` report the state's health, the members' progress and the time to commit.
 
 mod bootstrap;
 mod commit_latency;
@@ -613,6 +618,11 @@ impl<N: Net, C: Clock> Running<N, C> {
         let changed = node.role() != status.role()
             || node.leader_id() != status.leader_id()
             || node.is_sole_leader() != status.sole_voter();
+        assert!(node.term() >= status.term(), "the published term never falls");
+        assert!(
+            node.commit_index() >= status.commit_index(),
+            "the published commit index never falls"
+        );
         status.set_role(node.role());
         status.set_leader_id(node.leader_id());
         if node.leader_id() != 0 {

@@ -11,13 +11,15 @@ use crate::api::{FatalError, Outlet};
 use crate::storage::Entries;
 use crate::types::Committed;
 
-/// See the file's head.
+/// The driver's end of the channel to the event loop.
 pub(super) struct Outbound {
     outlet: mpsc::Sender<Outlet>,
     /// Found the outlet full: the event loop is busy, and will say when it has gone on.
     unsent: Option<Outlet>,
     replay: Option<Replay>,
     backlog: VecDeque<Outlet>,
+    /// The index of the state once the event loop has handled all messages so far.
+    delivered: u64,
 }
 
 /// The log from the newest snapshot on, as far as it is applied without raft.
@@ -32,7 +34,7 @@ struct Replay {
 
 impl Outbound {
     pub(super) fn new(outlet: mpsc::Sender<Outlet>) -> Self {
-        Self { outlet, unsent: None, replay: None, backlog: VecDeque::new() }
+        Self { outlet, unsent: None, replay: None, backlog: VecDeque::new(), delivered: 0 }
     }
 
     /// Begins with what was found on the disk.
@@ -41,6 +43,7 @@ impl Outbound {
         state: Option<(u64, mpsc::Receiver<Bytes>)>,
         entries: Option<Entries>,
     ) {
+        self.delivered = state.as_ref().map_or(0, |(index, _)| *index);
         self.unsent = state.map(|(index, pieces)| Outlet::Restore { index, pieces });
         self.replay =
             entries.map(|entries| Replay { entries, read: 0, read_before: 0, applied: 0 });
@@ -82,6 +85,25 @@ impl Outbound {
         if let Some(message) = self.unsent.take() {
             return Ok(Some(message));
         }
+        let message = self.next_new()?;
+        match &message {
+            // The snapshot of a repair may lower the index.
+            Some(Outlet::Restore { index, .. }) => self.delivered = *index,
+            Some(Outlet::Apply { entries }) => {
+                for entry in entries {
+                    self.delivered += 1;
+                    assert_eq!(
+                        entry.index, self.delivered,
+                        "the event loop gets entries without gaps"
+                    );
+                }
+            }
+            _ => {}
+        }
+        Ok(message)
+    }
+
+    fn next_new(&mut self) -> Result<Option<Outlet>, FatalError> {
         let Some(replay) = &mut self.replay else { return Ok(self.backlog.pop_front()) };
         // One piece is applied while the next one waits.
         if replay.applied < replay.read_before {
@@ -173,7 +195,7 @@ mod tests {
     fn a_snapshot_takes_the_place_of_the_log() {
         let (sender, mut outlet) = mpsc::channel(1);
         let mut outbound = Outbound::new(sender);
-        outbound.begin(None, Some(log().0));
+        outbound.begin(Some((4, mpsc::channel(1).1)), Some(log().0));
         outbound.push(applies(15));
         outbound.flush().expect("it can be read");
         outbound.end_replay();
@@ -183,6 +205,6 @@ mod tests {
             all.extend(taken(&mut outlet));
             outbound.flush().expect("it can be read");
         }
-        assert_eq!(all, ["5", "6", "state 20"]);
+        assert_eq!(all, ["state 4", "5", "state 20"]);
     }
 }

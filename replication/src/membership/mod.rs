@@ -1,11 +1,9 @@
-//! Cluster membership: the member list, the voter set, and the bootstrap of a new cluster.
+//! Who is in the cluster: Raft's configuration (`Membership`), the member list (`Roster`), the voter set (`voters`), and how a new cluster
+//! forms exactly once (`bootstrap`). Later changes are log entries, one at a time (`node/membership.rs`).
 //!
-//! The roster: every member of the cluster with its disk and where its peers reach it, and the ids that were members once.
-//!
-//! It follows from the committed membership changes: each carries what is new of it, and whoever applies the change has the roster of
-//! that entry, which is its *version*. Nodes tell each other theirs at handshakes, so that one that was away while members changed
-//! knows whom to listen to besides before its log says so. An id that was removed is never used again: what its disk had promised can't
-//! come back.
+//! The member list names each member's disk, so that a node that has lost its disk is told from one that never started. Its version is
+//! the index of the last committed change. Nodes exchange their lists at each handshake, so a node that has missed changes can accept the
+//! new members before its log names them. A removed id is never used again, because the promises of its disk are gone.
 
 pub mod bootstrap;
 mod change;
@@ -99,7 +97,7 @@ pub struct Listed {
     pub goal: Goal,
 }
 
-/// See the file's head.
+/// The member list: each member's disk and address, and the ids of former members.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Roster {
     /// Index of the entry that made it; 0 as the cluster was formed.

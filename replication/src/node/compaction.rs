@@ -66,24 +66,18 @@ impl Node {
 
     /// The own state is being encoded: has it written down.
     pub(super) fn snapshot_begun(&mut self, index: u64) {
+        assert!(index <= self.handed_out, "a snapshot holds only entries that were handed out");
         let store = self.raw.store();
         let Ok(term) = store.term(index) else {
             self.taking_snapshot = false;
             self.outputs.push_back(Output::AbandonSnapshot);
             return;
         };
-        let meta = SnapshotMeta {
-            index,
-            term,
-            membership: if is_planted(Canary::SnapshotOfEarlierMembers) {
-                store.membership_at(0).clone()
-            } else {
-                store.membership_at(index).clone()
-            },
-            bytes: 0,
-            checksum: 0,
-        };
+        let members_at = if is_planted(Canary::SnapshotOfEarlierMembers) { 0 } else { index };
+        let membership = store.membership_at(members_at).clone();
+        let meta = SnapshotMeta { index, term, membership, bytes: 0, checksum: 0 };
         let compact_to = self.tail_start(index);
+        assert!(compact_to <= index, "compaction keeps the entries after the snapshot");
         self.log_bytes_covered = self.log_bytes;
         self.outputs.push_back(Output::SaveSnapshot { meta, compact_to });
     }

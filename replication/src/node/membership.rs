@@ -334,12 +334,8 @@ impl Node {
         let change = ConfChange::from_bytes(entry.data.clone()).ok_or_else(broken)?;
         let news = membership::decode_news(&change.context).ok_or_else(broken)?;
         let change = change.to_raft().ok_or_else(broken)?;
-        let mut conf = self.raw.apply_conf_change(&change);
-        if is_planted(Canary::JointSkipped)
-            && conf.as_ref().is_ok_and(|conf| !conf.voters_outgoing.is_empty())
-        {
-            conf = self.raw.apply_conf_change(&eraftpb::ConfChangeV2::default());
-        }
+        let conf =
+            self.raw.apply_conf_change(&change).and_then(|conf| self.inject_joint_skip(conf));
         let conf =
             conf.map_err(|source| NodeError::ChangeRejected { index: entry.index, source })?;
         let sorted = |ids: &[u64]| {

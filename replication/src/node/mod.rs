@@ -1,16 +1,23 @@
-//! The sans-IO node around `raft`: inputs are stepped in, outputs are polled out; no clock, no thread, no await, and no randomness but
-//! the seed it was given. The driver's duties, in this order, are the order of the outputs: persist and send may run side by side, but
-//! nothing that this node promises (an answer to an append, a vote) is put out before the `Persisted` that covers it. Tests:
-//! `tests/cluster.rs` drives three nodes over a seeded, broken network. `digest_check` compares the replicas' states, `compaction` holds
-//! what concerns own snapshots, `raft_log` how much of the log is in memory, `level` what entries mean, `membership` who is a member,
-//! `reads` read indexes and the lease, `ready` what raft puts out, `rejoin` how a node gets a lost log back, `repair` how it replaces a
-//! diverged state, `liveness` which gateways are given up, `time` log time and wall time, `transfer` leadership transfer.
+//! Raft without I/O. The driver feeds a `Node` with `Input`s, ends each batch with `turn`, and carries out the `Output`s in order. The node
+//! has no clock, no thread and no randomness but its seed. Writing and sending may overlap, but a promise (an acknowledged append, a
+//! vote) is put out only after the `Persisted` that covers it.
+//!
+//! * The log: `ready` turns Raft's output into ours, `raft_log` is the log as Raft sees it, and `compaction` decides on snapshots.
+//! * Proposals: `outbox` resends a proposal, with the same number and bytes, until it is applied. On the leader, `dedup` drops gaps and
+//!   duplicates. `liveness` logs which gateways are unreachable, and later that their sessions have expired.
+//! * Reads: `reads` gets read indexes, from a quorum or from the leader's `lease`.
+//! * Time: `time` keeps log time (`log_clock`) and the offset to wall time (`wall_clocks`).
+//! * The cluster: `membership` changes it, `transfer` moves the leadership, and `level` raises the semantics level after an upgrade.
+//! * Failures: `digest_check` compares the replicas' states, `repair` replaces a diverged state, and `rejoin` recovers from a lost log.
+//! * Checks: `invariants` has the assertions; `marks` and `canaries` serve the simulator.
 
+mod canaries;
 mod compaction;
 mod config;
 pub(crate) mod dedup;
 mod digest_check;
 mod error;
+mod invariants;
 pub mod io;
 mod lease;
 mod level;
@@ -56,7 +63,7 @@ use rejoin::Rejoining;
 use wall_clocks::WallClocks;
 
 use crate::membership::Roster;
-use crate::types::{PARCEL_BYTES_MAX, Role, SnapshotMeta, TimeSample};
+use crate::types::{PARCEL_BYTES_MAX, Role, SnapshotMeta, TimeSample, WriteOrder};
 use crate::wire::RaftMessage;
 
 /// Largest entry that the leader forms of several parcels, and largest raft message of several entries.
@@ -68,7 +75,7 @@ const INFLIGHT_MESSAGES_MAX: usize = 256;
 /// Readies that may wait for the disk; beyond them what peers send is dropped, as a network may.
 const UNPERSISTED_MAX: usize = 4096;
 
-/// See the file's head.
+/// A Raft node, with the proposals and reads of its own gateway.
 #[allow(clippy::struct_excessive_bools)] // each is a fact of its own
 pub struct Node {
     raw: RawNode<LogView>,
@@ -88,6 +95,8 @@ pub struct Node {
     abstention: Abstention,
     /// Readies that are not durable yet, oldest first.
     unpersisted: VecDeque<Unpersisted>,
+    /// Checks the writes that this node requests.
+    writes: WriteOrder,
     /// The term that is on the disk, and the vote in it.
     durable_vote: (u64, u64),
     /// A snapshot from the leader that raft has taken on and that waits for its ready.
@@ -171,6 +180,7 @@ impl Node {
         let view = LogView::new(hard_state, membership, snapshot, replayed, entries);
         let raft_config = raft_config(&config, base.0);
         let log_bytes = view.bytes() + replayed_bytes;
+        let writes = WriteOrder::new(view.last(), hard_state);
         let raw = RawNode::new(&raft_config, view, &logging::logger()).map_err(NodeError::Start)?;
         let lost = config.rejoins.clone().filter(|_| !is_planted(Canary::LostLogVotes));
         let rejoining = lost.map(|known| Rejoining::new(config.node_id, config.incarnation, known));
@@ -189,6 +199,7 @@ impl Node {
             outbox: Outbox::default(),
             abstention,
             unpersisted: VecDeque::new(),
+            writes,
             durable_vote: (hard_state.term, hard_state.vote),
             received: None,
             applied: base.0,
@@ -329,7 +340,7 @@ impl Node {
             Input::PeerClock { from, reading } => self.wall_clocks.record(now, from, reading),
             Input::Peer { message, word } => self.peer(now, message, word),
             Input::Forwarded { from, ops } => ops.into_iter().for_each(|op| self.gather(from, op)),
-            Input::Parcel { sequence, op } => self.outbox.push(sequence, op),
+            Input::Parcel { sequence, op } => self.submit(sequence, op),
             Input::Read { round } => self.read.want(round),
             Input::TickWanted => self.tick_wanted = true,
             Input::Applied { index, passed, registered } => self.applied(index, passed, registered),
@@ -428,7 +439,7 @@ impl Node {
     }
 
     fn peer(&mut self, now: Duration, message: RaftMessage, word: Option<TimeSample>) {
-        let Some(message) = message.into_raft() else { return };
+        let Some(message) = message.into_raft().filter(invariants::is_well_formed) else { return };
         let is_beat = message.get_msg_type() == MessageType::MsgHeartbeat;
         if self.is_deaf()
             || self.unpersisted.len() >= UNPERSISTED_MAX && !is_beat
@@ -478,9 +489,7 @@ impl Node {
             tracing::debug!("a message was dropped: {error}");
         }
         marks::heard(before, &self.raw.raft);
-        if is_planted(Canary::OldTermCounted) {
-            self.commit_what_lies_on_a_quorum();
-        }
+        self.inject_old_term_commit();
     }
 
     /// Whether a message can be used as this node stands.
@@ -515,6 +524,12 @@ impl Node {
         self.ended = true;
     }
 
+    /// Queues a proposal of the own gateway for the leader.
+    fn submit(&mut self, sequence: u64, op: Bytes) {
+        debug_assert!(self.is_own_proposal(sequence, &op), "a proposal's bytes carry its number");
+        self.outbox.push(sequence, op);
+    }
+
     /// Takes an op of a gateway on for the next entry, if it is the next of its gateway.
     fn gather(&mut self, from: u64, op: Bytes) {
         let Some(admitted) = &mut self.admitted else { return };
@@ -544,6 +559,7 @@ impl Node {
     }
 
     fn applied(&mut self, index: u64, passed: u64, registered: bool) {
+        assert!(index <= self.handed_out, "the state machine applies only what it was handed");
         self.outbox.passed(passed, registered, self.ticks);
         self.repair.note_applied(index);
         if index > self.applied {
@@ -579,6 +595,7 @@ impl Node {
     }
 
     fn persisted(&mut self, now: Duration, number: u64) {
+        assert!(number <= self.writes.number(), "only a requested write becomes durable");
         let mut last = None;
         while self.unpersisted.front().is_some_and(|u| u.number <= number || !u.written) {
             let Some(ready) = self.unpersisted.pop_front() else { break };
@@ -640,6 +657,9 @@ impl Node {
             self.taking_snapshot = true;
             self.snapshot_wanted = false;
             self.outputs.push_back(Output::TakeSnapshot);
+        }
+        if !self.ended {
+            self.assert_indexes();
         }
     }
 

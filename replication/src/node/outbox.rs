@@ -19,6 +19,8 @@ pub(crate) struct Outbox {
     /// Leader and term that the parcels up to `sent` went to.
     sent_to: (u64, u64),
     sent: u64,
+    /// The number of the last proposal that was pushed. The driver drops those that come before the cluster has formed.
+    last: Option<u64>,
     passed: u64,
     registered: bool,
     /// Tick of the last progress or sending.
@@ -27,6 +29,11 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     pub(crate) fn push(&mut self, sequence: u64, op: Bytes) {
+        let before = self.last.replace(sequence);
+        assert!(
+            before.is_none_or(|before| sequence == before + 1),
+            "proposal numbers have no gaps and are never reused: {sequence} after {before:?}"
+        );
         self.parcels.push_back((sequence, op));
     }
 
@@ -99,6 +106,16 @@ mod tests {
         assert_eq!(outbox.due(2, 6, 15), (false, parcels(4..=4)));
         outbox.passed(4, true, 16);
         assert_eq!(outbox.due(2, 6, 99), (false, vec![]));
+    }
+
+    /// A number stays bound to its bytes, also after the proposal was applied.
+    #[test]
+    #[should_panic(expected = "never reused")]
+    fn a_number_is_used_once() {
+        let mut outbox = Outbox::default();
+        outbox.push(1, Bytes::new());
+        outbox.passed(1, true, 0);
+        outbox.push(1, Bytes::new());
     }
 
     /// The parts of a large request are sent, and resent, one window at a time.

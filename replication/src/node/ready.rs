@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::StateRole;
 use raft::eraftpb::{self, MessageType};
+use raft::{StateRole, Storage as _};
 use steadfast_core::base::canary::{Canary, is_planted};
 
+use super::canaries::leaves_early;
 use super::io::Output;
 use super::{Node, NodeError, Unpersisted};
 use crate::types::{Committed, HardState, stamp_of};
@@ -48,6 +49,7 @@ impl Node {
             let hard_state = hard_state.take();
             // Entries that came with it are written behind it: only their report ends this ready.
             let durable = if entries.is_empty() { number } else { number - 1 };
+            self.writes.install(durable, index, hard_state);
             self.outputs.push_back(Output::Install { number: durable, meta, received, hard_state });
         }
         written |= self.persist(number, &entries, hard_state, settles > 0);
@@ -75,15 +77,6 @@ impl Node {
         }
     }
 
-    /// Of a planted bug: raft counts only for entries of the leader's own term.
-    pub(super) fn commit_what_lies_on_a_quorum(&mut self) {
-        let raft = &mut self.raw.raft;
-        let (counted, _) = raft.mut_prs().maximal_committed_index();
-        if raft.state == StateRole::Leader && counted > raft.raft_log.committed {
-            raft.raft_log.commit_to(counted);
-        }
-    }
-
     /// Whether a message says nothing of what this node has not written. An answer to a heartbeat says that it follows in a term: if it had
     /// to wait for a disk, a leader whose followers' disks stand still for a moment (they save a snapshot, say) would step down.
     fn is_no_promise(&self, message: &eraftpb::Message) -> bool {
@@ -103,6 +96,7 @@ impl Node {
         if entries.is_empty() {
             let Some(hard_state) = hard_state else { return false };
             if !vital && (hard_state.term, hard_state.vote) == self.durable_vote {
+                self.writes.append(number, &[], Some(hard_state));
                 self.outputs.push_back(Output::Hint { number, hard_state });
                 return false;
             }
@@ -114,7 +108,12 @@ impl Node {
             }
         }
         self.raw.mut_store().append(entries);
-        let entries = entries.iter().map(wire::log_entry).collect();
+        let entries: Vec<_> = entries.iter().map(wire::log_entry).collect();
+        if let Some(first) = entries.first() {
+            let before = self.raw.store().term(first.index - 1).expect("an append leaves no gap");
+            assert!(first.term >= before, "terms never fall along the log");
+        }
+        self.writes.append(number, &entries, hard_state);
         self.outputs.push_back(Output::Persist { number, entries, hard_state, vital });
         true
     }
@@ -129,6 +128,11 @@ impl Node {
                 self.changes.held_back.push(entry);
                 continue;
             }
+            assert_eq!(
+                entry.index,
+                self.handed_out + 1,
+                "entries are handed out in order, without gaps"
+            );
             let is_change = is_change(&entry);
             if is_change && let Err(error) = self.apply_change(&entry) {
                 return self.fatal(error);
@@ -181,11 +185,4 @@ pub(super) fn committed(entry: eraftpb::Entry) -> Committed {
 /// The last of these entries that changes the members; 0 if none.
 fn last_change(entries: &[eraftpb::Entry]) -> u64 {
     entries.iter().rfind(|entry| is_change(entry)).map_or(0, |entry| entry.index)
-}
-
-/// Planted bugs: messages that promise something and leave before it is durable.
-fn leaves_early(message: &eraftpb::Message) -> bool {
-    let votes = [MessageType::MsgRequestVote, MessageType::MsgRequestVoteResponse];
-    is_planted(Canary::AnswerBeforeFsync)
-        || is_planted(Canary::VoteBeforeFsync) && votes.contains(&message.get_msg_type())
 }

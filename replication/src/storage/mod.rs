@@ -1,8 +1,13 @@
-//! The log store: segments, snapshots and the node's identity on the `Disk` port.
+//! The data directory, on the `Disk` port: the write-ahead log (`wal`), snapshot files (`snapshot`), and the node's identity and other
+//! small files (`dir`). `recovery` opens it, `scrub` rereads it while the node runs, and `backup` handles directories that were copied.
+//! `check`, `salvage` and `create` serve the offline tools, and `memory` is a disk for tests.
 //!
-//! Contract: what `write_loop` has reported is durable by the chosen mode; what was durable is found by `open`, or `open`
-//! refuses with file and offset. Damage is never taken for the end of the log. An fsync error is final: the node stops.
-//! The file formats stand in `wal::record`, `snapshot` and `dir::meta`, and in docs/decisions/2026-11-22-log-format.md.
+//! * What `write_loop` has reported is durable as far as the `Fsync` mode promises. A failed sync stops the node.
+//! * `open` finds everything that was durable, or fails with the file and the offset. Damage is never taken for the end of the log.
+//! * A member of several nodes does not start from a copy of its directory, which lacks what the node has promised since.
+//! * On a full disk, appends wait and reads continue. The file `reserve` lets a node start on it.
+//!
+//! The file formats are described in `wal::record`, `snapshot`, `dir::meta` and docs/decisions/2026-11-22-log-format.md.
 
 use std::fmt;
 use std::io;

@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod log;
+mod write_order;
 
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ pub(crate) use checkpoint::CHECKPOINT_EVERY_MS;
 pub use checkpoint::{Checkpoint, ReportKind, StateHealth, StateReport, is_checkpoint};
 pub(crate) use log::stamp_of;
 pub use log::{Committed, EntryRange, HardState, LogEntry, SnapshotMeta};
+pub(crate) use write_order::WriteOrder;
 
 /// The size of the largest proposal. A larger batch is sent in parts, so that heartbeats never queue behind a huge value. Frames, entries
 /// and Raft messages have the same limit: a link of 400 kB/s carries one of them within an election timeout.

@@ -9,7 +9,7 @@ use steadfast_replication::membership::{Change, Listed, Membership};
 use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{Node, NodeConfig, NodeStart};
 use steadfast_replication::types::{HardState, Role};
-use steadfast_replication::wire::RaftMessage;
+use steadfast_replication::wire::{Entry, RaftMessage};
 
 use crate::world::node_config;
 
@@ -179,6 +179,33 @@ fn who_must_stop_says_nothing_more() {
     three.said.clear();
     three.input(follower, Input::RejoinAsked { from: peer, incarnation: 7 });
     assert!(three.said.is_empty(), "{:?}", three.said);
+}
+
+/// An append whose entries cannot continue a log is dropped, and the node carries on.
+#[test]
+fn a_malformed_append_is_dropped() {
+    let (mut three, leader) = Three::new();
+    let [follower, _] = Three::others(leader);
+    let (term, last) = (three.node(leader).term(), three.node(leader).last_index());
+    let mut append = |entries: [(u64, u64); 2]| {
+        let message = RaftMessage {
+            msg_type: raft::eraftpb::MessageType::MsgAppend as i32,
+            from: leader,
+            to: follower,
+            term,
+            index: last,
+            log_term: term,
+            entries: entries.map(|(index, term)| Entry { index, term, ..Entry::default() }).into(),
+            ..RaftMessage::default()
+        };
+        let node = three.nodes.get_mut(&follower).expect("it is one of three");
+        crate::world::turn(node, Input::Peer { message, word: None });
+        node.last_index()
+    };
+    for second in [(last + 3, term), (last + 2, term - 1), (last + 2, term + 1)] {
+        assert_eq!(append([(last + 1, term), second]), last, "{second:?}");
+    }
+    assert_eq!(append([(last + 1, term), (last + 2, term)]), last + 2);
 }
 
 /// A semantics level begins once, when the leader has heard of every member that its release knows it, and as high as all know.

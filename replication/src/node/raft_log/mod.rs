@@ -154,10 +154,10 @@ impl LogView {
         }
         let kept = is_planted(Canary::ConflictKeepsOne) && self.last() >= first.index;
         while self.last() >= first.index + u64::from(kept) {
-            let gone = self.entries.pop_back().map_or(0, |entry| entry.data.len());
-            self.bytes -= gone as u64;
+            let gone = self.entries.pop_back().expect("the first new entry follows the base");
+            self.bytes -= gone.data.len() as u64;
         }
-        let entries = entries.get(usize::from(kept)..).unwrap_or_default();
+        let entries = &entries[usize::from(kept)..];
         self.bytes += entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
         self.entries.extend(entries.iter().cloned());
     }
@@ -185,7 +185,8 @@ impl LogView {
     }
 
     fn shed(&mut self) {
-        let Some(entry) = self.entries.pop_front() else { return };
+        let entry = self.entries.pop_front().expect("only entries in the log leave memory");
+        assert_eq!(entry.index, self.base_index + 1, "the entries in memory follow the base");
         self.bytes -= entry.data.len() as u64;
         (self.base_index, self.base_term) = (entry.index, entry.term);
         self.on_disk.push(&entry);
@@ -235,6 +236,7 @@ impl LogView {
 
     /// The own newest snapshot, for followers that are too far behind.
     pub(crate) fn set_snapshot(&mut self, meta: SnapshotMeta) {
+        assert!(meta.index >= self.snapshot_index(), "a newer snapshot never has a lower index");
         while self.memberships.get(1).is_some_and(|(since, _)| *since <= meta.index) {
             self.memberships.pop_front();
         }

@@ -224,6 +224,11 @@ impl<D: Disk> LogStore<D> {
         })
     }
 
+    /// The last index of the log, or that of an installed snapshot which no record names yet.
+    pub(super) fn last_index(&self) -> u64 {
+        self.new_base.map_or(self.reach, |(index, _)| index)
+    }
+
     /// Keeps room for the next start, if there is any.
     pub async fn keep_reserve(&self) -> Result<(), StoreError> {
         reserve::take(&*self.disk).await
@@ -240,8 +245,8 @@ impl<D: Disk> LogStore<D> {
             self.roll(needed).await?;
         }
         let hard_state_now = hard_state.unwrap_or(self.hard_state);
-        let Some(facts) = self.segments.back_mut() else { return Err(AppendError::NoSpace) };
-        let Some(active) = self.active.as_mut() else { return Err(AppendError::NoSpace) };
+        let facts = self.segments.back_mut().expect("the open segment is listed");
+        let active = self.active.as_mut().expect("a roll opens a segment");
         // Each segment begins with the hard state and the reach, so that older ones can be deleted.
         let first = active.offset == HEADER_BYTES;
         let prologue = Prologue {
@@ -331,6 +336,10 @@ impl<D: Disk> LogStore<D> {
     }
 
     fn note_sync(&mut self, (synced, took): Synced, group: u64) -> Result<(), StoreError> {
+        assert!(
+            (self.synced..=self.group).contains(&group),
+            "syncs end in order, and cover only written groups"
+        );
         self.syncs.record(took);
         let segment = self.segments.back().map_or(0, |facts| facts.segment);
         let synced =

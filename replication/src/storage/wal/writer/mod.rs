@@ -23,7 +23,7 @@ use crate::storage::scrub::Part;
 use crate::storage::snapshot::receive::Arrival;
 use crate::storage::snapshot::worker::{self, Done, Job, Piece, Reading, WorkerLink};
 use crate::storage::{Fsync, NodeMeta, StoreError};
-use crate::types::{EntryRange, HardState, LogEntry, SnapshotMeta};
+use crate::types::{EntryRange, HardState, LogEntry, SnapshotMeta, WriteOrder};
 
 /// How long the log may lie still before a record is added that says how far it was durable: with it, damage to the last
 /// data record is told from a torn write.
@@ -206,6 +206,8 @@ struct Writer<D: Disk> {
     store: LogStore<D>,
     done: mpsc::Sender<LogDone>,
     worker: WorkerLink<D::File>,
+    /// Checks the writes that the driver requests.
+    accepted: WriteOrder,
     saving: Option<Saving>,
     /// Who may go on to read the log for a peer that lacks much of it.
     readers: VecDeque<SpanReader<D::File>>,
@@ -252,6 +254,7 @@ pub async fn write_loop<D: Disk>(
     let now = Instant::now();
     let mut writer = Writer {
         sealed: store.group,
+        accepted: WriteOrder::new(store.last_index(), store.hard_state),
         store,
         done,
         worker,
@@ -359,6 +362,7 @@ impl<D: Disk> Writer<D> {
         while let Some(request) = next {
             match request {
                 LogRequest::Append { number, entries, hard_state, vital } => {
+                    self.accepted.append(number, &entries, hard_state);
                     self.vital |= vital;
                     self.bytes += entries.iter().map(bytes_of).sum::<usize>();
                     self.gather(number, entries);
@@ -408,6 +412,7 @@ impl<D: Disk> Writer<D> {
             LogRequest::Receive(arrival) => self.begin_receiving(arrival).await?,
             LogRequest::Discard { received } => self.discard(received).await?,
             LogRequest::Install { number, meta, received, hard_state } => {
+                self.accepted.install(number, meta.index, hard_state);
                 // What still waits was written to the log that the snapshot replaces.
                 self.entries.clear();
                 self.bytes = 0;
@@ -503,6 +508,11 @@ impl<D: Disk> Writer<D> {
 
     /// Reports what was asked for up to this entry.
     async fn written(&mut self, reach: u64) {
+        let is_synced = self.store.synced == self.store.group;
+        assert!(
+            is_synced || self.store.config.fsync != Fsync::Always,
+            "with `appendfsync always`, an append is synced before it is reported"
+        );
         let mut number = None;
         while let Some((asked, _)) = self.unreported.front().filter(|(_, needed)| *needed <= reach)
         {
@@ -527,6 +537,11 @@ impl<D: Disk> Writer<D> {
         hard_state: Option<HardState>,
         entries: &[LogEntry],
     ) -> Result<bool, StoreError> {
+        let next = self.store.last_index() + 1;
+        assert!(
+            entries.first().is_none_or(|first| first.index <= next),
+            "the log on disk has no gaps"
+        );
         let written = self.store.write_group(hard_state, entries).await;
         self.found_room(written).await
     }

@@ -26,6 +26,7 @@ impl<D: Disk> Writer<D> {
         pieces: mpsc::Receiver<Piece>,
         compact_to: u64,
     ) -> Result<(), StoreError> {
+        assert!(compact_to <= meta.index, "compaction keeps the entries after the snapshot");
         self.abandon_save().await?;
         self.saves += 1;
         let number = self.saves;
