@@ -701,7 +701,7 @@ mod tests {
         let mut config = Config::default();
         assert!(config.matching(&Settings::default(), &[b"MAXMEMORY-P*"]).len() == 1);
         assert!(config.set(b"maxclients", b"5").is_ok() && config.maxclients == 5);
-        assert!(config.set(b"port", b"1").is_err());
+        assert!(config.set(b"unixsocket", b"s").is_err());
         assert!(config.set(b"max-request", b"1GB").is_ok(), "it is what it was");
         assert!(config.set(b"max-request", b"2gb").is_err());
         assert!(config.set(b"save", b"").is_ok(), "setting what is set changes nothing");
