@@ -92,7 +92,7 @@ pub(super) const RECOVERY_SKIPPED: Entry = Entry::new(
     "recovery-skipped",
     Planted::Inside(Canary::RecoverySkipped),
     "a node begins with an empty log, whatever its disk holds",
-    &["one-log", "promise", "durability", "no-node-ends"],
+    &["one-log", "promise", "durability", "no-node-ends", "no-panic"],
 )
 .within(50);
 /// What it sends is taken for what it sent before.

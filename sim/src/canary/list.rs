@@ -44,7 +44,7 @@ pub const ALL: &[Entry] = &[
         "number-rebound",
         Planted::Inside(Canary::NumberRebound),
         "the number of a batch that timed out is bound to other bytes",
-        &["durability", "replies", "honesty"],
+        &["durability", "replies", "honesty", "no-panic"],
     ),
     Entry::new(
         "local-clock-expiry",
