@@ -8,6 +8,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     sketch.work(&[Kind::Counters]); // many writes stay open, and only counters can be checked then
     let slow = sketch.node();
     sketch.head.abandoned = vec![slow];
+    sketch.head.heal_ms = 13_000; // the run must last until the transfer is due
     // An election while the other two cannot reach each other usually makes this node the leader.
     let [one, other] = [1, 2].map(|by| (slow + by - 1) % 3 + 1);
     let (node, from) = (Target::Node(one), Whom::Node(other));
