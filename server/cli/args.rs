@@ -1,17 +1,18 @@
 //! The command line: `steadfast server` (also without a word), `cluster` and `cli`, and what shells and `man` learn from it.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::{Arg, Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use steadfast_core::commands::REDIS_VERSION;
 use steadfast_server::config::{Directive, Effect, directives};
 
-use crate::client::tls::TlsArgs;
+use crate::cluster::args::ClusterArgs;
+use crate::inspect::Inspected;
 use crate::migrate::args::{ExportArgs, ImportArgs, RestoreArgs};
 use crate::recover::RecoverArgs;
-use crate::redis_cli::cli_options;
+use crate::redis_cli::{BackupArgs, cli_options};
 
 /// A replicated cache behind the Redis protocol whose acknowledged writes and locks hold.
 #[derive(Debug, Parser)]
@@ -133,46 +134,6 @@ pub(crate) enum Page {
     Cli,
 }
 
-/// What `steadfast inspect` prints.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Inspected {
-    /// The entries after the newest snapshot, with one line per request.
-    Log {
-        /// The directory.
-        dir: String,
-        /// The first entry. It may be before the newest snapshot, as far as the log has not been compacted.
-        #[arg(long)]
-        from: Option<u64>,
-        /// The last one.
-        #[arg(long, default_value_t = u64::MAX)]
-        to: u64,
-        /// Print how long the words of commands are, and not the words.
-        #[arg(long)]
-        no_values: bool,
-        /// Print each line as JSON.
-        #[arg(long)]
-        json: bool,
-    },
-    /// The newest snapshot: how many keys each database has.
-    Snapshot {
-        /// The directory.
-        dir: String,
-        /// Print each key, with its type and the time at which it ends.
-        #[arg(long)]
-        keys: bool,
-        /// Print each line as JSON.
-        #[arg(long)]
-        json: bool,
-    },
-}
-
-/// The password that a client is given, or else that of the environment.
-pub(crate) fn password(given: Option<&String>) -> Option<String> {
-    let of_environment = |name: &&str| std::env::var(name).ok().filter(|text| !text.is_empty());
-    let found = || ["REDISCLI_AUTH", "REDIS_PASSWORD"].iter().find_map(of_environment);
-    given.cloned().or_else(found)
-}
-
 /// What stands behind `steadfast server`. Not clap reads it: redis-server's command line has files, and names with several words.
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
@@ -216,99 +177,7 @@ pub(crate) fn server_options() -> clap::Command {
         .args(directives().map(option))
 }
 
-/// A running node, and who speaks to it.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct NodeArgs {
-    /// Any node: those of a cluster are found from it, where they announce themselves to clients.
-    #[arg(long, global = true, default_value = "127.0.0.1")]
-    pub(crate) host: String,
-    /// Its port for clients.
-    #[arg(short, long, global = true, default_value_t = 6379)]
-    pub(crate) port: u16,
-    /// Password; without it that of the environment, in REDISCLI_AUTH or REDIS_PASSWORD.
-    #[arg(short = 'a', long = "pass", global = true)]
-    pub(crate) password: Option<String>,
-    /// The user whose password it is.
-    #[arg(long, global = true)]
-    pub(crate) user: Option<String>,
-    /// How to speak to it.
-    #[command(flatten)]
-    pub(crate) tls: TlsArgs,
-}
-
-/// Flags of `steadfast cluster`.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct ClusterArgs {
-    /// Whom to ask.
-    #[command(flatten)]
-    pub(crate) node: NodeArgs,
-    /// What to do.
-    #[command(subcommand)]
-    pub(crate) action: ClusterAction,
-}
-
-/// Flags of `steadfast backup`.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct BackupArgs {
-    /// The file to write; - is standard output. One that is there is replaced once the new one is whole.
-    pub(crate) file: PathBuf,
-    /// Whose data.
-    #[command(flatten)]
-    pub(crate) node: NodeArgs,
-}
-
-/// What `steadfast cluster` can do.
-#[derive(Debug, Clone, Subcommand)]
-pub(crate) enum ClusterAction {
-    /// Print the nodes and the health of the cluster. Exits with 0 if it is healthy, 1 if degraded, 2 if critical and 3 if unknown.
-    Status {
-        /// Print one JSON object instead of the table.
-        #[arg(long)]
-        json: bool,
-    },
-    /// Print the cluster secret, which a new node needs. Run it on a member; the node may be running.
-    Secret {
-        /// The member's data directory.
-        dir: String,
-    },
-    /// Have the given node lead.
-    Transfer {
-        /// Its id in --cluster.
-        node: u64,
-    },
-    /// Have another node lead than the one that does.
-    Stepdown,
-    /// Add a new node, which was started with --join and the cluster secret: it learns, and votes once it has caught up.
-    ///
-    /// `steadfast cluster secret DIR` prints the secret on a member. Give it to the new node with --cluster-secret-file or in the
-    /// environment variable STEADFAST_CLUSTER_SECRET.
-    Add {
-        /// Its id, never used before, and where its peers reach it: 4=host:port.
-        node: String,
-        /// Keep it a learner: it serves clients, and does not count for a majority.
-        #[arg(long)]
-        learner: bool,
-    },
-    /// Make a learner a voter.
-    Promote {
-        /// Its id.
-        node: u64,
-    },
-    /// Remove a node for ever. One that leads hands over first.
-    Remove {
-        /// Its id.
-        node: u64,
-    },
-    /// Put a new node, which was started with --join and the cluster secret, in the place of another one, which may be lost.
-    Replace {
-        /// The id of the one that goes.
-        old: u64,
-        /// The new one: 4=host:port.
-        new: String,
-    },
-}
-
-/// What stands behind `steadfast cli`. Not clap reads it: `client_tool` does, as redis-cli would.
+/// What stands behind `steadfast cli`. Not clap reads it: `redis_cli` does, as redis-cli would.
 #[derive(Debug, Args)]
 pub(crate) struct CliArgs {
     /// Options, a command and its arguments.

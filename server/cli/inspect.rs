@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::Subcommand;
 use serde::Serialize;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
@@ -13,9 +14,41 @@ use steadfast_replication::storage::{Recovered, recovered};
 use steadfast_replication::types::LogEntry;
 use steadfast_server::os::FileDisk;
 
-use crate::args::Inspected;
 use crate::logged_requests::RequestNumbers;
 use crate::replay;
+
+/// What `steadfast inspect` prints.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Inspected {
+    /// The entries after the newest snapshot, with one line per request.
+    Log {
+        /// The directory.
+        dir: String,
+        /// The first entry. It may be before the newest snapshot, as far as the log has not been compacted.
+        #[arg(long)]
+        from: Option<u64>,
+        /// The last one.
+        #[arg(long, default_value_t = u64::MAX)]
+        to: u64,
+        /// Print how long the words of commands are, and not the words.
+        #[arg(long)]
+        no_values: bool,
+        /// Print each line as JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// The newest snapshot: how many keys each database has.
+    Snapshot {
+        /// The directory.
+        dir: String,
+        /// Print each key, with its type and the time at which it ends.
+        #[arg(long)]
+        keys: bool,
+        /// Print each line as JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
 
 /// One line; what does not apply is left out.
 #[derive(Clone, Debug, Default, Serialize)]

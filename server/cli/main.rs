@@ -1,4 +1,7 @@
 //! The `steadfast` binary: parses the command line, then runs a node or one of the tools in this folder.
+//!
+//! Each tool declares its own flags, and `args` collects them. Tools do not import each other: they share `client` (a connection to a
+//! running node), and `replay` and `logged_requests` (the log of a stopped node).
 
 mod args;
 mod check;

@@ -1,10 +1,8 @@
-//! The blocking Redis client that the tools share: connection, replies, TLS and URIs.
-//!
-//! A blocking connection to a server, over TCP, a Unix socket, or TLS: commands out, answers in.
+//! The blocking Redis client that the tools share. It connects over TCP, a Unix socket or TLS.
 
+pub(crate) mod args;
 pub(crate) mod reply;
 pub(crate) mod tls;
-pub(crate) mod uri;
 
 use std::io::{self, BufRead, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};

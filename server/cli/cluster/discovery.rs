@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use steadfast_server::config::{address, parse_address};
 
-use crate::args::{ClusterArgs, NodeArgs, password};
+use super::args::ClusterArgs;
+use crate::client::args::{NodeArgs, password};
 use crate::client::reply::Answer;
 use crate::client::{Link, Place, plain};
 

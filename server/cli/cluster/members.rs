@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use steadfast_replication::membership::Member;
 use steadfast_server::config::{address, parse_cluster};
 
+use super::args::{ClusterAction, ClusterArgs};
 use super::discovery::{self, Leader, Report};
-use crate::args::{ClusterAction, ClusterArgs};
 use crate::client::reply::Answer;
 
 /// How long a new node may take to be found, or a change to be made.

@@ -3,6 +3,7 @@
 //! who is a member.
 #![allow(clippy::print_stdout)] // a tool on the command line
 
+pub(crate) mod args;
 mod discovery;
 mod members;
 mod status;
@@ -14,7 +15,8 @@ use std::time::{Duration, Instant};
 use steadfast_replication::storage;
 use steadfast_server::os::FileDisk;
 
-use crate::args::{ClusterAction, ClusterArgs};
+use args::{ClusterAction, ClusterArgs};
+
 use crate::client::reply::Answer;
 
 /// How long it may take until another leads: some election timeouts.

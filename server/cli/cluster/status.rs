@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 use steadfast_replication::membership::bootstrap::DISK_IS_LOST;
 
+use super::args::ClusterArgs;
 use super::discovery::{self, NO_REPORT, Report, Seen};
-use crate::args::ClusterArgs;
 
 /// The verdict on a cluster. The numbers are the exit codes, as monitoring plugins use them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

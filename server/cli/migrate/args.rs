@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::args::NodeArgs;
+use crate::client::args::NodeArgs;
 
 /// Flags of `steadfast import`.
 #[derive(Debug, Clone, Args)]

@@ -22,7 +22,7 @@ use tokio_rustls::TlsConnector;
 use args::{ImportArgs, RestoreArgs};
 use follow::follow;
 
-use crate::args::{NodeArgs, password};
+use crate::client::args::{NodeArgs, password};
 use crate::client::plain;
 
 /// A connection, whatever it runs on.

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::Args;
 use steadfast_core::rdb::FOOTER_BYTES;
 use steadfast_server::private_files::create_private_file;
 use steadfast_server::redis_format::{Input, Item, RdbReader, RdbWriter, Reads};
@@ -14,7 +15,7 @@ use super::Stop;
 use super::options::Options;
 use super::print::{complain, say};
 use super::session::Session;
-use crate::args::{BackupArgs, password};
+use crate::client::args::{NodeArgs, password};
 use crate::client::plain;
 use crate::client::reply::Answer;
 
@@ -22,6 +23,16 @@ use crate::client::reply::Answer;
 const END_MARK_BYTES: usize = 40;
 /// Stands for standard output in the place of a file's name.
 const STANDARD_OUTPUT: &str = "-";
+
+/// Flags of `steadfast backup`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BackupArgs {
+    /// The file to write; - is standard output. One that is there is replaced once the new one is whole.
+    pub(crate) file: PathBuf,
+    /// Whose data.
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+}
 
 /// How much there is to come.
 enum Length {

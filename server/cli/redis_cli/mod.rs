@@ -19,10 +19,11 @@ mod options;
 mod pipe;
 mod print;
 mod prompt;
-pub(crate) mod quote;
+mod quote;
 mod session;
 mod stat;
 mod syntax;
+mod uri;
 
 use std::ffi::OsString;
 use std::io;
@@ -30,7 +31,7 @@ use std::process::ExitCode;
 
 use steadfast_core::commands::REDIS_VERSION;
 
-pub(crate) use backup::backup;
+pub(crate) use backup::{BackupArgs, backup};
 pub(crate) use options::cli_options;
 
 use options::{Mode, Options};

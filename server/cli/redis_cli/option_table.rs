@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::options::{Input, Mode, Options, Resp3, help};
 use super::print::{Form, complain, say};
 use super::quote::{leading_number, unquoted};
+use super::uri;
 use super::{Stop, version};
-use crate::client::uri;
 
 pub(super) type Set = fn(&mut Options, &[u8]) -> Result<(), Stop>;
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use super::option_table::{NO_CLUSTER, ROWS, Row, text};
 use super::print::{Form, Printer, complain, say};
 use super::{Stop, version};
-use crate::args::password;
 use crate::client::Place;
+use crate::client::args::password;
 use crate::client::tls::TlsArgs;
 
 /// What redis-cli does instead of running a command. If several are asked for, the first of these is done.

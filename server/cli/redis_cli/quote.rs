@@ -29,7 +29,7 @@ pub(super) fn unquoted(word: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The number at the start of a text, as C's `strtoll` reads it, and what follows. Without a number it is 0.
-pub(crate) fn leading_number(text: &[u8]) -> (i64, &[u8]) {
+pub(super) fn leading_number(text: &[u8]) -> (i64, &[u8]) {
     let from = text.trim_ascii_start();
     let (sign, digits) = match from {
         [b'-', rest @ ..] => (-1, rest),

@@ -159,9 +159,12 @@ fn source(path: PathBuf, relative: &Path, text: &str) -> Source {
 }
 
 fn sources(folder: &str) -> Vec<Source> {
-    let src = root().join(folder).join("src");
+    sources_in(&root().join(folder).join("src"))
+}
+
+fn sources_in(src: &Path) -> Vec<Source> {
     let sources = rust_files().into_iter().filter_map(|(path, text)| {
-        let relative = path.strip_prefix(&src).ok()?.to_owned();
+        let relative = path.strip_prefix(src).ok()?.to_owned();
         Some(source(path, &relative, &text))
     });
     let is_in_module = |source: &Source| !["lib", "main"].contains(&source.top_level());
@@ -191,24 +194,38 @@ fn every_module_has_a_layer_and_a_line_in_the_architecture() {
     }
 }
 
-#[test]
-fn modules_import_only_from_lower_layers() {
+fn upward_imports(sources: &[Source], layers: &[&[&str]]) -> Vec<String> {
+    // An item of the crate root has no layer: it counts as the highest.
+    let layer = |name| layers.iter().position(|layer| layer.contains(&name)).unwrap_or(usize::MAX);
     let mut violations = Vec::new();
-    for Crate { folder, layers, .. } in CRATES {
-        // An item of the crate root has no layer: it counts as the highest.
-        let layer =
-            |name| layers.iter().position(|layer| layer.contains(&name)).unwrap_or(usize::MAX);
-        let sources = sources(folder);
-        for source in &sources {
-            let own = source.top_level();
-            for name in source.imports() {
-                if name != own && layer(name) >= layer(own) {
-                    violations.push(format!("{} imports `{name}`", source.path.display()));
-                }
+    for source in sources {
+        let own = source.top_level();
+        for name in source.imports() {
+            if name != own && layer(name) >= layer(own) {
+                violations.push(format!("{} imports `{name}`", source.path.display()));
             }
         }
     }
-    assert_none(&violations);
+    violations
+}
+
+#[test]
+fn modules_import_only_from_lower_layers() {
+    assert_none(&CRATES.map(|it| upward_imports(&sources(it.folder), it.layers)).concat());
+}
+
+#[test]
+fn tools_import_only_from_lower_layers() {
+    let layers: &[&[&str]] = &[
+        &["client", "logged_requests"],
+        &["replay"],
+        &["check", "cluster", "entrypoint", "inspect", "migrate", "recover", "redis_cli"],
+        &["args"],
+    ];
+    let sources = sources_in(&root().join("server/cli"));
+    let present: BTreeSet<&str> = sources.iter().map(Source::top_level).collect();
+    assert_eq!(present, layers.concat().into_iter().collect());
+    assert_none(&upward_imports(&sources, layers));
 }
 
 #[test]

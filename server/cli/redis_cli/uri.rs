@@ -1,24 +1,24 @@
 //! `redis://[[user:]password@]host[:port][/db]`, and `rediss://` for TLS.
 
-use crate::redis_cli::Stop;
-use crate::redis_cli::quote::leading_number;
+use super::Stop;
+use super::quote::leading_number;
 
 /// What an address says; what it leaves out is as it was.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Uri {
-    pub(crate) is_tls: bool,
-    pub(crate) user: Option<Vec<u8>>,
-    pub(crate) password: Option<Vec<u8>>,
-    pub(crate) host: Option<String>,
-    pub(crate) port: Option<i64>,
-    pub(crate) db: Option<i64>,
+pub(super) struct Uri {
+    pub(super) is_tls: bool,
+    pub(super) user: Option<Vec<u8>>,
+    pub(super) password: Option<Vec<u8>>,
+    pub(super) host: Option<String>,
+    pub(super) port: Option<i64>,
+    pub(super) db: Option<i64>,
 }
 
 /// Reads one.
 ///
 /// # Errors
 /// It begins with something else, or escapes nothing.
-pub(crate) fn parse(uri: &[u8]) -> Result<Uri, Stop> {
+pub(super) fn parse(uri: &[u8]) -> Result<Uri, Stop> {
     let after = |scheme: &[u8]| {
         let (own, rest) = uri.split_at_checked(scheme.len())?;
         own.eq_ignore_ascii_case(scheme).then_some(rest)
