@@ -1,7 +1,6 @@
 //! The blocking Redis client that the tools share. It connects over TCP, a Unix socket or TLS.
 
 pub(crate) mod args;
-pub(crate) mod reply;
 pub(crate) mod tls;
 
 use std::io::{self, BufRead, Read, Write};
@@ -13,9 +12,8 @@ use std::time::Duration;
 
 use rustix::net::sockopt;
 use steadfast_server::config::address;
-use steadfast_server::resp::encode_command;
+use steadfast_server::resp::{Frame, FrameReader, encode_command};
 
-use reply::{Answer, Reader};
 use tls::{Secure, TlsArgs, shake};
 
 /// After this long without a word the connection is tried: long commands are no reason to believe in a server that is gone.
@@ -219,7 +217,7 @@ impl Write for Stream {
 
 /// See the file's head.
 #[derive(Debug)]
-pub(crate) struct Link(Reader<Stream>);
+pub(crate) struct Link(FrameReader<Stream>);
 
 impl Link {
     /// Connects, and shakes hands if there is TLS.
@@ -234,7 +232,7 @@ impl Link {
             Stream::Plain(socket)
         };
         stream.socket().set_patience(place.answers_within).map_err(Unreached::Socket)?;
-        Ok(Self(Reader::new(stream)))
+        Ok(Self(FrameReader::new(stream)))
     }
 
     /// Sends a command.
@@ -250,12 +248,12 @@ impl Link {
         stream.write_all(request).and_then(|()| stream.flush())
     }
 
-    pub(crate) fn receive(&mut self) -> io::Result<Answer> {
+    pub(crate) fn receive(&mut self) -> io::Result<Frame> {
         self.0.read()
     }
 
     /// Sends a command, and reads one answer. A server that ends the connection may have said why before.
-    pub(crate) fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> io::Result<Answer> {
+    pub(crate) fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> io::Result<Frame> {
         match self.send(words) {
             Ok(()) => self.receive(),
             Err(why) => self.receive().map_err(|_| why),

@@ -5,10 +5,10 @@ use std::io;
 use std::time::Duration;
 
 use steadfast_server::config::{address, parse_address};
+use steadfast_server::resp::Frame;
 
 use super::args::ClusterArgs;
 use crate::client::args::{NodeArgs, password};
-use crate::client::reply::Answer;
 use crate::client::{Link, Place, plain};
 
 /// How long a node may take to answer.
@@ -84,7 +84,7 @@ pub(super) struct Leader {
 
 impl Leader {
     /// Has it do something.
-    pub(super) fn call(&mut self, words: &[&str]) -> Result<Answer, String> {
+    pub(super) fn call(&mut self, words: &[&str]) -> Result<Frame, String> {
         self.connection.call(words).map_err(|why| self.lost(&why))
     }
 
@@ -254,7 +254,7 @@ fn ask(connection: &mut Link) -> io::Result<Report> {
 /// Why a node does not serve, from the error that it gives its clients.
 fn loading_reason(connection: &mut Link) -> String {
     let error = match connection.call(&["PING"]) {
-        Ok(Answer::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
+        Ok(Frame::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
         _ => String::new(),
     };
     reason_of_loading(&error).unwrap_or("it is loading its data").to_owned()
@@ -282,8 +282,8 @@ fn text_of(connection: &mut Link, words: &[&str]) -> io::Result<String> {
     let answer = connection.call(words).map_err(|why| io::Error::new(why.kind(), plain(&why)))?;
     let text = String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned();
     match answer {
-        Answer::Bulk(_) | Answer::Verbatim(_) => Ok(text),
-        Answer::Error(_) => Err(io::Error::other(text)),
+        Frame::Bulk(_) | Frame::Verbatim(..) => Ok(text),
+        Frame::Error(_) => Err(io::Error::other(text)),
         _ => Err(io::Error::other("it answers something else")),
     }
 }
@@ -304,7 +304,7 @@ fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Link> {
         let words: Vec<&str> = words.into_iter().flatten().collect();
         let answer =
             connection.call(&words).map_err(|why| io::Error::new(NO_REPORT, plain(&why)))?;
-        if let Answer::Error(text) = answer {
+        if let Frame::Error(text) = answer {
             let error = String::from_utf8_lossy(&text).into_owned();
             let can_go_on = if reason_of_loading(&error).is_some() {
                 // A starting member checks no password, but one that knows of none answers INFO.

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use steadfast_replication::membership::Member;
 use steadfast_server::config::{address, parse_cluster};
+use steadfast_server::resp::Frame;
 
 use super::args::{ClusterAction, ClusterArgs};
 use super::discovery::{self, Leader, Report};
-use crate::client::reply::Answer;
 
 /// How long a new node may take to be found, or a change to be made.
 const CHANGED_WITHIN: Duration = Duration::from_secs(20);
@@ -140,11 +140,11 @@ fn bring_about(
 /// Has a leader begin with something; answers its ticket, none if it is so already.
 fn demand(leader: &mut Leader, words: &[&str]) -> Result<Option<i64>, String> {
     match leader.call(words)? {
-        Answer::Error(text) => {
+        Frame::Error(text) => {
             let text = String::from_utf8_lossy(&text).into_owned();
             Err(format!("{}.", text.strip_prefix("ERR ").unwrap_or(&text)))
         }
-        Answer::Int(ticket) => Ok(Some(ticket)),
+        Frame::Int(ticket) => Ok(Some(ticket)),
         _ => Ok(None),
     }
 }

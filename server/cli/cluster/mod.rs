@@ -14,10 +14,9 @@ use std::time::{Duration, Instant};
 
 use steadfast_replication::storage;
 use steadfast_server::os::FileDisk;
+use steadfast_server::resp::Frame;
 
 use args::{ClusterAction, ClusterArgs};
-
-use crate::client::reply::Answer;
 
 /// How long it may take until another leads: some election timeouts.
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
@@ -76,7 +75,7 @@ fn hand_over(args: &ClusterArgs, to: Option<u64>) -> Result<String, String> {
         None => vec!["RAFT", "STEPDOWN"],
     };
     let began = Instant::now();
-    if let Answer::Error(text) = leader.call(&words)? {
+    if let Frame::Error(text) = leader.call(&words)? {
         return Err(String::from_utf8_lossy(&text).into_owned());
     }
     while began.elapsed() < HANDED_OVER_WITHIN {

@@ -10,6 +10,7 @@ use clap::Args;
 use steadfast_core::rdb::FOOTER_BYTES;
 use steadfast_server::private_files::create_private_file;
 use steadfast_server::redis_format::{Input, Item, RdbReader, RdbWriter, Reads};
+use steadfast_server::resp::Frame;
 
 use super::Stop;
 use super::options::Options;
@@ -17,7 +18,6 @@ use super::print::{complain, say};
 use super::session::Session;
 use crate::client::args::{NodeArgs, password};
 use crate::client::plain;
-use crate::client::reply::Answer;
 
 /// What ends a file whose length was not known in the beginning.
 const END_MARK_BYTES: usize = 40;
@@ -67,8 +67,8 @@ pub(super) fn run(session: &mut Session) -> Result<(), Stop> {
 pub(super) fn functions(session: &mut Session) -> Result<(), Stop> {
     let file = session.options.dump.clone().unwrap_or_default();
     let payload = match session.call(&["FUNCTION", "DUMP"])? {
-        Answer::Bulk(payload) => payload,
-        Answer::Error(text) => {
+        Frame::Bulk(payload) => payload,
+        Frame::Error(text) => {
             return Err(Stop::failed(String::from_utf8_lossy(&text).into_owned()));
         }
         other => return Err(Stop::failed(format!("the server answers {other:?}"))),
@@ -135,7 +135,7 @@ fn fetch(
 ) -> Result<(u64, bool), Stop> {
     for [option, value] in [["capa", "eof"], ["rdb-only", "1"]] {
         // An old server may know neither, and sends its state all the same.
-        if let Answer::Error(text) = session.call(&["REPLCONF", option, value])? {
+        if let Frame::Error(text) = session.call(&["REPLCONF", option, value])? {
             complain(&format!("REPLCONF {option} error: {}", String::from_utf8_lossy(&text)));
         }
     }

@@ -1,13 +1,12 @@
 //! `help`, and what the prompt knows of commands. The server that is asked says it, so that hints fit it; without one, this release does.
 
 use steadfast_server::commands::command_docs;
-use steadfast_server::resp::{Protocol, encode};
+use steadfast_server::resp::{Frame, FrameReader, Protocol, encode};
 
 use super::print::say;
 use super::session::Session;
 use super::syntax::Syntax;
 use super::{Stop, version};
-use crate::client::reply::{Answer, Reader};
 
 /// A command, or a subcommand.
 #[derive(Debug)]
@@ -40,17 +39,17 @@ impl Docs {
     /// What the server tells; without one, or where it tells nothing, what this release knows.
     pub(super) fn load(session: &mut Session) -> Self {
         if session.is_connected()
-            && let Ok(answer @ (Answer::Map(_) | Answer::Array(_))) =
+            && let Ok(answer @ (Frame::Map(_) | Frame::Array(_))) =
                 session.call(&["COMMAND", "DOCS"])
         {
             return Self::of(answer);
         }
         let mut own = Vec::new();
         encode(&command_docs(), Protocol::Resp3, &mut own);
-        Reader::new(&*own).read().map(Self::of).unwrap_or_default()
+        FrameReader::new(&*own).read().map(Self::of).unwrap_or_default()
     }
 
-    fn of(answer: Answer) -> Self {
+    fn of(answer: Frame) -> Self {
         let mut entries = Vec::new();
         add(answer, &mut entries);
         entries.sort_by(|one, other| one.name.cmp(&other.name));
@@ -73,9 +72,9 @@ impl Docs {
 }
 
 /// Adds commands by name, and their subcommands.
-fn add(answer: Answer, entries: &mut Vec<Entry>) {
+fn add(answer: Frame, entries: &mut Vec<Entry>) {
     let text =
-        |answer: &Answer| String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned();
+        |answer: &Frame| String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned();
     let mut all = answer.into_elements().into_iter();
     while let (Some(name), Some(about)) = (all.next(), all.next()) {
         let name = text(&name).to_ascii_uppercase();

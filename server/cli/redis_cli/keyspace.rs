@@ -3,12 +3,12 @@
 use std::thread::sleep;
 
 use steadfast_core::base::quoting::quoted;
+use steadfast_server::resp::Frame;
 
 use super::Stop;
 use super::interrupts::Interrupts;
 use super::print::{Form, complain, say};
 use super::session::Session;
-use crate::client::reply::Answer;
 
 /// After so many steps there is a pause, if one was asked for.
 const STEPS_BETWEEN_PAUSES: u64 = 100;
@@ -44,19 +44,19 @@ impl Walk {
         }
         words.extend([b"COUNT".to_vec(), session.options.count.to_string().into_bytes()]);
         let mut parts = match session.call(&words)? {
-            Answer::Error(text) => {
+            Frame::Error(text) => {
                 let text = String::from_utf8_lossy(&text);
                 return Err(Stop::failed(format!("SCAN error: {text}")));
             }
             answer => answer.into_elements().into_iter(),
         };
-        let (Some(Answer::Bulk(cursor)), Some(keys), None) =
+        let (Some(Frame::Bulk(cursor)), Some(keys), None) =
             (parts.next(), parts.next(), parts.next())
         else {
             return Err(Stop::failed("The server's answer to SCAN is none"));
         };
         (self.cursor, self.steps) = (cursor, self.steps + 1);
-        let key = |key: Answer| key.text().map(<[u8]>::to_vec);
+        let key = |key: Frame| key.text().map(<[u8]>::to_vec);
         Ok(Some(keys.into_elements().into_iter().filter_map(key).collect()))
     }
 
@@ -84,7 +84,7 @@ pub(super) fn scan(session: &mut Session) -> Result<(), Stop> {
 }
 
 /// Asks the same of many keys at once.
-fn ask_all(session: &mut Session, commands: &[Vec<Vec<u8>>]) -> Result<Vec<Answer>, Stop> {
+fn ask_all(session: &mut Session, commands: &[Vec<Vec<u8>>]) -> Result<Vec<Frame>, Stop> {
     for command in commands {
         session.send(command)?;
     }
@@ -93,7 +93,7 @@ fn ask_all(session: &mut Session, commands: &[Vec<Vec<u8>>]) -> Result<Vec<Answe
 
 fn begin(session: &mut Session, wanted: &str) -> Result<u64, Stop> {
     let total = match session.call(&["DBSIZE"])? {
-        Answer::Int(total) => total.unsigned_abs(),
+        Frame::Int(total) => total.unsigned_abs(),
         answer => {
             let why = String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned();
             return Err(Stop::failed(format!("Couldn't determine DBSIZE: {why}")));
@@ -212,7 +212,7 @@ fn sizes(
     let mut typed = Vec::new();
     for (key, answer) in keys.into_iter().zip(ask_all(session, &types)?) {
         let name = match &answer {
-            Answer::Status(name) => String::from_utf8_lossy(name).into_owned(),
+            Frame::Status(name) => String::from_utf8_lossy(name).into_owned(),
             other => {
                 let why = String::from_utf8_lossy(other.text().unwrap_or_default());
                 return Err(Stop::failed(format!("TYPE returned an error: {why}")));
@@ -247,7 +247,7 @@ fn sizes(
     for ((key, at), command) in typed.into_iter().zip(commands) {
         let size = match command.map(|command| (answers.next(), command)) {
             None => 0,
-            Some((Some(Answer::Int(size)), _)) => size.unsigned_abs(),
+            Some((Some(Frame::Int(size)), _)) => size.unsigned_abs(),
             Some((_, command)) => {
                 let by =
                     String::from_utf8_lossy(command.first().map_or(b"", |by| &**by)).into_owned();
@@ -279,8 +279,8 @@ pub(super) fn hottest(session: &mut Session) -> Result<(), Stop> {
                 say(format!("{shown} Sampled {sampled} keys so far\n"))?;
             }
             let uses = match answer {
-                Answer::Int(uses) => uses,
-                Answer::Error(text) if !text.starts_with(b"ERR no such key") => {
+                Frame::Int(uses) => uses,
+                Frame::Error(text) if !text.starts_with(b"ERR no such key") => {
                     return Err(Stop::failed(format!("Error: {}", String::from_utf8_lossy(&text))));
                 }
                 _ => continue, // it was deleted

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use steadfast_server::os::draw_entropy;
+use steadfast_server::resp::Frame;
 
 use super::Stop;
 use super::print::{complain, say};
 use super::session::Session;
-use crate::client::reply::Answer;
 
 /// Commands that are sent at once.
 const AT_ONCE: usize = 250;
@@ -54,8 +54,8 @@ pub(super) fn run(session: &mut Session) -> Result<(), Stop> {
             }
             for _ in 0..AT_ONCE {
                 match session.receive()? {
-                    Answer::Error(text) => complain(&String::from_utf8_lossy(&text)),
-                    Answer::Nil => misses += 1,
+                    Frame::Error(text) => complain(&String::from_utf8_lossy(&text)),
+                    Frame::Nil | Frame::NilArray => misses += 1,
                     _ => hits += 1,
                 }
             }

@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use steadfast_server::os::draw_entropy;
-use steadfast_server::resp::encode_command;
+use steadfast_server::resp::{Frame, FrameReader, encode_command};
 
 use super::Stop;
 use super::print::{complain, say};
 use super::session::Session;
-use crate::client::reply::{Answer, Reader};
 use crate::client::{Stream, plain};
 
 /// Sends standard input until it ends, and then a word that the server sends back last.
@@ -43,15 +42,15 @@ pub(super) fn run(session: Session) -> Result<(), Stop> {
         heard: Instant::now(),
         patience: (patience > 0).then(|| Duration::from_secs(patience)),
     };
-    let mut answers = Reader::new(pump);
+    let mut answers = FrameReader::new(pump);
     let (mut errors, mut replies) = (0_u64, 0_u64);
     loop {
         match answers.read() {
-            Ok(Answer::Bulk(text)) if text == last_word.as_bytes() => {
+            Ok(Frame::Bulk(text)) if text == last_word.as_bytes() => {
                 say("Last reply received from server.\n")?;
                 break;
             }
-            Ok(Answer::Error(text)) => {
+            Ok(Frame::Error(text)) => {
                 complain(&String::from_utf8_lossy(&text));
                 errors += 1;
                 replies += 1;

@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 
 use steadfast_core::base::quoting::quoted;
+use steadfast_server::resp::Frame;
 
 use super::Stop;
 use super::quote::json;
-use crate::client::reply::Answer;
 
 /// How answers are printed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,7 +45,7 @@ pub(super) fn complain(text: &str) {
 
 impl Printer {
     /// An answer as a whole, with its line end. What is text by itself (INFO) is printed as it is, if `is_text`.
-    pub(super) fn shown(&self, answer: &Answer, is_text: bool) -> Vec<u8> {
+    pub(super) fn shown(&self, answer: &Frame, is_text: bool) -> Vec<u8> {
         let mut out = Vec::new();
         if is_text {
             self.raw(answer, &mut out);
@@ -73,21 +73,21 @@ impl Printer {
         out
     }
 
-    fn raw(&self, answer: &Answer, out: &mut Vec<u8>) {
+    fn raw(&self, answer: &Frame, out: &mut Vec<u8>) {
         match answer {
-            Answer::Nil => {}
-            Answer::Error(text) => {
+            Frame::Nil | Frame::NilArray => {}
+            Frame::Error(text) => {
                 out.extend(text);
                 out.push(b'\n');
             }
-            Answer::Status(text)
-            | Answer::Bulk(text)
-            | Answer::Verbatim(text)
-            | Answer::Double(text)
-            | Answer::BigNumber(text) => out.extend(text),
-            Answer::Bool(value) => out.extend(format!("({value})").into_bytes()),
-            Answer::Int(value) => out.extend(value.to_string().into_bytes()),
-            Answer::Array(all) | Answer::Set(all) | Answer::Push(all) => {
+            Frame::Status(text)
+            | Frame::Bulk(text)
+            | Frame::Verbatim(_, text)
+            | Frame::Double(text)
+            | Frame::BigNumber(text) => out.extend(text),
+            Frame::Bool(value) => out.extend(format!("({value})").into_bytes()),
+            Frame::Int(value) => out.extend(value.to_string().into_bytes()),
+            Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => {
                 for (at, answer) in all.iter().enumerate() {
                     if at > 0 {
                         out.extend(&self.between);
@@ -95,7 +95,7 @@ impl Printer {
                     self.raw(answer, out);
                 }
             }
-            Answer::Map(pairs) => {
+            Frame::Map(pairs) => {
                 for (at, (key, value)) in pairs.iter().enumerate() {
                     if at > 0 {
                         out.extend(&self.between);
@@ -109,30 +109,30 @@ impl Printer {
     }
 }
 
-fn standard(answer: &Answer, indent: &str, out: &mut Vec<u8>) {
+fn standard(answer: &Frame, indent: &str, out: &mut Vec<u8>) {
     let line = match answer {
-        Answer::Error(text) => [b"(error) ", &**text].concat(),
-        Answer::Status(text) | Answer::Verbatim(text) => text.clone(),
-        Answer::Int(value) => format!("(integer) {value}").into_bytes(),
-        Answer::Double(digits) => [b"(double) ", &**digits].concat(),
-        Answer::BigNumber(digits) => [b"(big number) ", &**digits].concat(),
-        Answer::Bulk(text) => quoted(text),
-        Answer::Nil => b"(nil)".into(),
-        Answer::Bool(value) => format!("({value})").into_bytes(),
-        Answer::Array(all) if all.is_empty() => b"(empty array)".into(),
-        Answer::Set(all) if all.is_empty() => b"(empty set)".into(),
-        Answer::Push(all) if all.is_empty() => b"(empty push)".into(),
-        Answer::Map(pairs) if pairs.is_empty() => b"(empty hash)".into(),
-        Answer::Array(all) | Answer::Push(all) => return numbered(all, ')', indent, out),
-        Answer::Set(all) => return numbered(all, '~', indent, out),
-        Answer::Map(pairs) => return fields(pairs, indent, out),
+        Frame::Error(text) => [b"(error) ", &**text].concat(),
+        Frame::Status(text) | Frame::Verbatim(_, text) => text.clone(),
+        Frame::Int(value) => format!("(integer) {value}").into_bytes(),
+        Frame::Double(digits) => [b"(double) ", &**digits].concat(),
+        Frame::BigNumber(digits) => [b"(big number) ", &**digits].concat(),
+        Frame::Bulk(text) => quoted(text),
+        Frame::Nil | Frame::NilArray => b"(nil)".into(),
+        Frame::Bool(value) => format!("({value})").into_bytes(),
+        Frame::Array(all) if all.is_empty() => b"(empty array)".into(),
+        Frame::Set(all) if all.is_empty() => b"(empty set)".into(),
+        Frame::Push(all) if all.is_empty() => b"(empty push)".into(),
+        Frame::Map(pairs) if pairs.is_empty() => b"(empty hash)".into(),
+        Frame::Array(all) | Frame::Push(all) => return numbered(all, ')', indent, out),
+        Frame::Set(all) => return numbered(all, '~', indent, out),
+        Frame::Map(pairs) => return fields(pairs, indent, out),
     };
     out.extend(line);
     out.push(b'\n');
 }
 
 /// Numbers stand right-aligned; what is nested stands behind its number.
-fn numbered(all: &[Answer], mark: char, indent: &str, out: &mut Vec<u8>) {
+fn numbered(all: &[Frame], mark: char, indent: &str, out: &mut Vec<u8>) {
     let width = all.len().to_string().len();
     let inner = format!("{indent}{:1$}", "", width + 2);
     for (at, answer) in all.iter().enumerate() {
@@ -142,7 +142,7 @@ fn numbered(all: &[Answer], mark: char, indent: &str, out: &mut Vec<u8>) {
     }
 }
 
-fn fields(pairs: &[(Answer, Answer)], indent: &str, out: &mut Vec<u8>) {
+fn fields(pairs: &[(Frame, Frame)], indent: &str, out: &mut Vec<u8>) {
     let width = pairs.len().to_string().len();
     let inner = format!("{indent}{:1$}", "", width + 2);
     for (at, (key, value)) in pairs.iter().enumerate() {
@@ -158,14 +158,14 @@ fn fields(pairs: &[(Answer, Answer)], indent: &str, out: &mut Vec<u8>) {
     }
 }
 
-fn has_several_lines(answer: &Answer) -> bool {
+fn has_several_lines(answer: &Frame) -> bool {
     match answer {
-        Answer::Array(all) | Answer::Set(all) | Answer::Push(all) => match &**all {
+        Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => match &**all {
             [] => false,
             [one] => has_several_lines(one),
             _ => true,
         },
-        Answer::Map(pairs) => match &**pairs {
+        Frame::Map(pairs) => match &**pairs {
             [] => false,
             [(_, one)] => has_several_lines(one),
             _ => true,
@@ -174,23 +174,23 @@ fn has_several_lines(answer: &Answer) -> bool {
     }
 }
 
-fn csv(answer: &Answer, out: &mut Vec<u8>) {
+fn csv(answer: &Frame, out: &mut Vec<u8>) {
     match answer {
-        Answer::Error(text) => {
+        Frame::Error(text) => {
             out.extend(b"ERROR,");
             out.extend(quoted(text));
         }
-        Answer::Status(text) | Answer::Bulk(text) | Answer::Verbatim(text) => {
+        Frame::Status(text) | Frame::Bulk(text) | Frame::Verbatim(_, text) => {
             out.extend(quoted(text));
         }
-        Answer::Nil => out.extend(b"NULL"),
-        Answer::Int(_) | Answer::Double(_) | Answer::BigNumber(_) | Answer::Bool(_) => {
+        Frame::Nil | Frame::NilArray => out.extend(b"NULL"),
+        Frame::Int(_) | Frame::Double(_) | Frame::BigNumber(_) | Frame::Bool(_) => {
             plain(answer, out);
         }
-        Answer::Array(all) | Answer::Set(all) | Answer::Push(all) => {
+        Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => {
             separated(all, out, csv);
         }
-        Answer::Map(pairs) => separated(pairs, out, |(key, value), out| {
+        Frame::Map(pairs) => separated(pairs, out, |(key, value), out| {
             csv(key, out);
             out.push(b',');
             csv(value, out);
@@ -200,25 +200,25 @@ fn csv(answer: &Answer, out: &mut Vec<u8>) {
 
 type Escape = fn(&[u8]) -> Vec<u8>;
 
-fn as_json(answer: &Answer, escape: Escape, out: &mut Vec<u8>) {
+fn as_json(answer: &Frame, escape: Escape, out: &mut Vec<u8>) {
     match answer {
-        Answer::Error(text) => {
+        Frame::Error(text) => {
             out.extend(b"error:");
             out.extend(escape(text));
         }
-        Answer::Status(text) | Answer::Bulk(text) | Answer::Verbatim(text) => {
+        Frame::Status(text) | Frame::Bulk(text) | Frame::Verbatim(_, text) => {
             out.extend(escape(text));
         }
-        Answer::Nil => out.extend(b"null"),
-        Answer::Int(_) | Answer::Double(_) | Answer::BigNumber(_) | Answer::Bool(_) => {
+        Frame::Nil | Frame::NilArray => out.extend(b"null"),
+        Frame::Int(_) | Frame::Double(_) | Frame::BigNumber(_) | Frame::Bool(_) => {
             plain(answer, out);
         }
-        Answer::Array(all) | Answer::Set(all) | Answer::Push(all) => {
+        Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => {
             out.push(b'[');
             separated(all, out, |answer, out| as_json(answer, escape, out));
             out.push(b']');
         }
-        Answer::Map(pairs) => {
+        Frame::Map(pairs) => {
             out.push(b'{');
             separated(pairs, out, |(key, value), out| {
                 let mut name = Vec::new();
@@ -234,11 +234,11 @@ fn as_json(answer: &Answer, escape: Escape, out: &mut Vec<u8>) {
 }
 
 /// Numbers, and `true` and `false`.
-fn plain(answer: &Answer, out: &mut Vec<u8>) {
+fn plain(answer: &Frame, out: &mut Vec<u8>) {
     match answer {
-        Answer::Int(value) => out.extend(value.to_string().into_bytes()),
-        Answer::Double(digits) | Answer::BigNumber(digits) => out.extend(digits),
-        Answer::Bool(value) => out.extend(value.to_string().into_bytes()),
+        Frame::Int(value) => out.extend(value.to_string().into_bytes()),
+        Frame::Double(digits) | Frame::BigNumber(digits) => out.extend(digits),
+        Frame::Bool(value) => out.extend(value.to_string().into_bytes()),
         _ => {}
     }
 }
@@ -262,7 +262,7 @@ fn quoted_twice(text: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn shown(form: Form, answer: &Answer) -> String {
+    fn shown(form: Form, answer: &Frame) -> String {
         let printer = Printer { form, between: b"\n".into(), behind: b"\n".into() };
         String::from_utf8(printer.shown(answer, false)).expect("it was text")
     }
@@ -270,10 +270,10 @@ mod tests {
     /// Nested answers line up as in redis-cli, in all forms.
     #[test]
     fn as_redis_cli_prints() {
-        let text = |text: &str| Answer::Bulk(text.as_bytes().to_vec());
-        let inner = Answer::Array(vec![text("a\n"), Answer::Int(2)]);
-        let map = Answer::Map(vec![(text("k"), inner.clone()), (Answer::Int(1), Answer::Nil)]);
-        let all = Answer::Array(vec![Answer::Status(b"OK".into()), inner, map]);
+        let text = |text: &str| Frame::Bulk(text.as_bytes().to_vec());
+        let inner = Frame::Array(vec![text("a\n"), Frame::Int(2)]);
+        let map = Frame::Map(vec![(text("k"), inner.clone()), (Frame::Int(1), Frame::Nil)]);
+        let all = Frame::Array(vec![Frame::Status(b"OK".into()), inner, map]);
         let expected = "1) OK\n2) 1) \"a\\n\"\n   2) (integer) 2\n3) 1# \"k\" => \n      1) \"a\\n\"\n      2) (integer) 2\n   \
                         2# (integer) 1 => (nil)\n";
         assert_eq!(shown(Form::Standard, &all), expected);

@@ -5,12 +5,13 @@ use std::io::{self, BufRead};
 use std::thread::sleep;
 use std::time::Duration;
 
+use steadfast_server::resp::Frame;
+
 use super::Stop;
 use super::interrupts::Interrupts;
 use super::options::{Options, Resp3};
 use super::print::{Form, complain, say};
 use super::quote::leading_number;
-use crate::client::reply::Answer;
 use crate::client::{Link, Unreached, plain};
 
 /// Redirections that one command follows: nodes that send a client to each other do so for ever.
@@ -120,13 +121,13 @@ impl Session {
             let user = self.options.user.clone();
             let words = [Some(b"AUTH".to_vec()), user, Some(password)];
             let words: Vec<Vec<u8>> = words.into_iter().flatten().collect();
-            if let Answer::Error(text) = self.call(&words)? {
+            if let Frame::Error(text) = self.call(&words)? {
                 complain(&format!("AUTH failed: {}", String::from_utf8_lossy(&text)));
             }
         }
         self.select()?;
         if self.options.resp3 != Resp3::No
-            && let Answer::Error(text) = self.call(&["HELLO", "3"])?
+            && let Frame::Error(text) = self.call(&["HELLO", "3"])?
         {
             complain(&format!("HELLO 3 failed: {}", String::from_utf8_lossy(&text)));
         }
@@ -139,7 +140,7 @@ impl Session {
         if wanted == self.db {
             return Ok(());
         }
-        let Answer::Error(text) = self.call(&["SELECT", &wanted.to_string()])? else {
+        let Frame::Error(text) = self.call(&["SELECT", &wanted.to_string()])? else {
             self.db = wanted;
             return Ok(());
         };
@@ -153,13 +154,13 @@ impl Session {
     }
 
     /// Sends a command of the tool's own, and answers what the server does.
-    pub(super) fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Result<Answer, Stop> {
+    pub(super) fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Result<Frame, Stop> {
         self.send(words)?;
         self.receive()
     }
 
     /// The same, over as many connections as it takes, for modes that go on without end.
-    pub(super) fn insist(&mut self, words: &[&str]) -> Result<Answer, Stop> {
+    pub(super) fn insist(&mut self, words: &[&str]) -> Result<Frame, Stop> {
         const CLEARED: &str = "\r\x1b[0K";
         let mut tries = 0;
         loop {
@@ -183,7 +184,7 @@ impl Session {
         link.send(words).map_err(|why| {
             // A server that turns a client away says why, and ends the connection.
             let said = link.receive().ok();
-            let text = said.as_ref().and_then(Answer::text).map(String::from_utf8_lossy);
+            let text = said.as_ref().and_then(Frame::text).map(String::from_utf8_lossy);
             text.map_or_else(|| Stop::lost(&why), Stop::failed)
         })
     }
@@ -195,10 +196,10 @@ impl Session {
     }
 
     /// The next answer. What came without being asked for is printed, or passed over.
-    pub(crate) fn receive(&mut self) -> Result<Answer, Stop> {
+    pub(crate) fn receive(&mut self) -> Result<Frame, Stop> {
         loop {
             let answer = self.receive_any()?;
-            if !matches!(answer, Answer::Push(_)) {
+            if !matches!(answer, Frame::Push(_)) {
                 return Ok(answer);
             }
             if self.options.shows_pushes {
@@ -207,7 +208,7 @@ impl Session {
         }
     }
 
-    fn receive_any(&mut self) -> Result<Answer, Stop> {
+    fn receive_any(&mut self) -> Result<Frame, Stop> {
         let link =
             self.link.as_mut().ok_or_else(|| Stop::lost(&io::ErrorKind::UnexpectedEof.into()))?;
         link.receive().map_err(|why| Stop::lost(&why))
@@ -218,12 +219,12 @@ impl Session {
         self.link
     }
 
-    fn pushed(&self, answer: &Answer) -> Vec<u8> {
+    fn pushed(&self, answer: &Frame) -> Vec<u8> {
         if self.options.printer.form == Form::Standard
-            && let [Answer::Bulk(kind), Answer::Array(keys)] = answer.list()
+            && let [Frame::Bulk(kind), Frame::Array(keys)] = answer.list()
             && kind == b"invalidate"
         {
-            let keys = keys.iter().filter_map(Answer::text);
+            let keys = keys.iter().filter_map(Frame::text);
             let keys: Vec<_> = keys.map(|key| [b"'", key, b"'"].concat()).collect();
             return [b"-> invalidate: ", &*keys.join(&b", "[..]), b"\n"].concat();
         }
@@ -277,7 +278,7 @@ impl Session {
             if let Some(elsewhere) = self.redirected(&answer) {
                 return Ok(elsewhere);
             }
-            if let Answer::Error(text) = &answer
+            if let Frame::Error(text) = &answer
                 && self.options.fails_on_errors
                 && self.interrupts.is_none()
             {
@@ -303,7 +304,7 @@ impl Session {
             match self.receive_any() {
                 Ok(answer) => {
                     say(self.options.printer.shown(&answer, false))?;
-                    if matches!(answer, Answer::Error(_)) {
+                    if matches!(answer, Frame::Error(_)) {
                         break Ok(());
                     }
                 }
@@ -316,8 +317,8 @@ impl Session {
     }
 
     /// Where a node of a Redis Cluster sends the client: `MOVED slot host:port`, or `ASK`.
-    fn redirected(&mut self, answer: &Answer) -> Option<Sent> {
-        let Answer::Error(text) = answer else { return None };
+    fn redirected(&mut self, answer: &Frame) -> Option<Sent> {
+        let Frame::Error(text) = answer else { return None };
         let text = String::from_utf8_lossy(text).into_owned();
         let words: Vec<&str> = text.split(' ').collect();
         let (["MOVED" | "ASK", slot, place], true) = (&*words, self.options.follows_slots) else {
@@ -336,8 +337,8 @@ impl Session {
     }
 
     /// What an answer says of the connection.
-    fn remember(&mut self, name: &str, words: &[Vec<u8>], answer: &Answer) -> Result<(), Stop> {
-        let is_error = matches!(answer, Answer::Error(_));
+    fn remember(&mut self, name: &str, words: &[Vec<u8>], answer: &Frame) -> Result<(), Stop> {
+        let is_error = matches!(answer, Frame::Error(_));
         match (name, words) {
             ("select", [_, db]) if !is_error => {
                 self.db = leading_number(db).0;
@@ -350,7 +351,7 @@ impl Session {
             }
             ("exec", [_]) if self.in_multi => {
                 self.in_multi = false;
-                if is_error || *answer == Answer::Nil {
+                if is_error || matches!(answer, Frame::Nil | Frame::NilArray) {
                     (self.db, self.options.db) = (self.db_before_multi, self.db_before_multi);
                 }
             }

@@ -3,10 +3,11 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use steadfast_server::resp::Frame;
+
 use super::Stop;
 use super::print::say;
 use super::session::Session;
-use crate::client::reply::Answer;
 
 const LINES_A_HEAD: u32 = 20;
 const HEAD: &str = "\
@@ -21,7 +22,7 @@ pub(super) fn run(session: &mut Session) -> Result<(), Stop> {
     let mut before = None;
     for line in 0_u32.. {
         let info = match session.insist(&["INFO"])? {
-            Answer::Error(text) => {
+            Frame::Error(text) => {
                 return Err(Stop::failed(format!("ERROR: {}", String::from_utf8_lossy(&text))));
             }
             answer => String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned(),

@@ -1,7 +1,7 @@
 //! What a command takes, and what is left of it behind the words that were typed. It is read from what `COMMAND DOCS` answers, or from the
 //! notation of Redis's documentation: `key [NX | XX] [EX seconds]`.
 
-use crate::client::reply::Answer;
+use steadfast_server::resp::Frame;
 
 /// Arguments of a command.
 #[derive(Clone, PartialEq, Debug)]
@@ -82,7 +82,7 @@ impl Syntax {
     }
 
     /// The `arguments` of `COMMAND DOCS`.
-    pub(super) fn of_docs(arguments: Answer) -> Self {
+    pub(super) fn of_docs(arguments: Frame) -> Self {
         let mut arguments: Vec<Argument> =
             arguments.into_elements().into_iter().map(Argument::of).collect();
         // A node of ours tells the words of the notation.
@@ -166,9 +166,9 @@ struct Argument {
 }
 
 impl Argument {
-    fn of(map: Answer) -> Self {
+    fn of(map: Frame) -> Self {
         let mut own = Self::default();
-        let text = |answer: &Answer| {
+        let text = |answer: &Frame| {
             String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned()
         };
         let mut fields = map.into_elements().into_iter();

@@ -10,7 +10,7 @@ pub(crate) use decode::{TOO_LARGE, likely_keys, take_name_and_key};
 pub(crate) use discard::{Discard, command_name};
 pub(crate) use encode::encoded_bytes_max;
 pub use encode::{encode, encode_command};
-pub use reply::{ReplyDecodeError, read_reply};
+pub use reply::{Frame, FrameReader, read_reply};
 
 /// The protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

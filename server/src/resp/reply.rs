@@ -1,137 +1,288 @@
-//! Replies read back: for `steadfast cli`, the tests and the simulator's clients.
+//! The client side of the protocol: the parser for replies. [`FrameReader`] reads from a blocking stream and keeps numbers as they were
+//! sent; [`read_reply`] parses a buffer that may be incomplete. Both limit nesting and memory, whatever the server sends.
+
+use std::io::{self, BufRead, BufReader, Read};
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 
 /// Nesting that is followed.
-const DEPTH_MAX: usize = 32;
+const DEPTH_MAX: usize = 128;
+/// A line: a status, an error, a number or a length.
+const LINE_BYTES_MAX: usize = 16 << 20;
+/// One whole reply in memory. Redis sends strings of 512 MB.
+const FRAME_BYTES_MAX: usize = 2 << 30;
+/// What an element takes beside its text.
+const ELEMENT_BYTES: usize = size_of::<Frame>();
 
-/// The bytes are no reply.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ReplyDecodeError;
+/// A RESP2 or RESP3 reply, as the server sent it.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs)] // the variants are the types of RESP3
+pub enum Frame {
+    Status(Vec<u8>),
+    Error(Vec<u8>),
+    Int(i64),
+    /// In the server's own digits.
+    Double(Vec<u8>),
+    BigNumber(Vec<u8>),
+    Bool(bool),
+    Nil,
+    /// The null array of RESP2.
+    NilArray,
+    Bulk(Vec<u8>),
+    /// A format, such as `txt`, and the text.
+    Verbatim([u8; 3], Vec<u8>),
+    Array(Vec<Self>),
+    Set(Vec<Self>),
+    Push(Vec<Self>),
+    Map(Vec<(Self, Self)>),
+}
 
-/// The reply at the start of `input` and its length; none if it has not come whole.
+impl Frame {
+    /// The text of strings, statuses and errors.
+    pub fn text(&self) -> Option<&[u8]> {
+        match self {
+            Self::Status(text) | Self::Error(text) | Self::Bulk(text) | Self::Verbatim(_, text) => {
+                Some(text)
+            }
+            _ => None,
+        }
+    }
+
+    /// The elements of an aggregate. The keys and values of a map alternate.
+    pub fn into_elements(self) -> Vec<Self> {
+        match self {
+            Self::Array(all) | Self::Set(all) | Self::Push(all) => all,
+            Self::Map(pairs) => pairs.into_iter().flat_map(|(key, value)| [key, value]).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The elements of an array or a push.
+    pub fn list(&self) -> &[Self] {
+        match self {
+            Self::Array(all) | Self::Push(all) => all,
+            _ => &[],
+        }
+    }
+
+    fn into_reply(self) -> io::Result<Reply<'static>> {
+        let each =
+            |all: Vec<Self>| all.into_iter().map(Self::into_reply).collect::<io::Result<_>>();
+        Ok(match self {
+            Self::Status(text) if text == b"OK" => Reply::Ok,
+            Self::Status(text) => Reply::Status(text.into()),
+            Self::Error(text) => Reply::Error(ReplyError::made(text)),
+            Self::Int(number) => Reply::Int(number),
+            Self::Double(digits) => {
+                let number = str::from_utf8(&digits).ok().and_then(|text| text.parse().ok());
+                Reply::Double(number.ok_or_else(|| broken("Bad double value"))?)
+            }
+            Self::BigNumber(digits) => Reply::BigNumber(digits.into()),
+            Self::Bool(value) => Reply::Bool(value),
+            Self::Nil => Reply::Nil,
+            Self::NilArray => Reply::NilArray,
+            Self::Bulk(bytes) => Reply::bulk_owned(bytes),
+            Self::Verbatim([b't', b'x', b't'], text) => Reply::Verbatim(text.into()),
+            Self::Verbatim(format, text) => Reply::VerbatimAs(format, text.into()),
+            Self::Array(all) => Reply::Array(each(all)?),
+            Self::Set(all) => Reply::Set(each(all)?),
+            Self::Push(all) => Reply::Push(each(all)?),
+            Self::Map(pairs) => {
+                let pair =
+                    |(key, value): (Self, Self)| Ok((key.into_reply()?, value.into_reply()?));
+                Reply::Map(pairs.into_iter().map(pair).collect::<io::Result<_>>()?)
+            }
+        })
+    }
+}
+
+/// Parses the reply at the start of `input`, and returns it with its length. Returns `None` if it is incomplete.
 ///
 /// # Errors
-/// The bytes are no reply.
-pub fn read_reply(input: &[u8]) -> Result<Option<(Reply<'static>, usize)>, ReplyDecodeError> {
-    let mut cursor = Cursor { input, at: 0 };
-    match cursor.reply(DEPTH_MAX) {
-        Ok(reply) => Ok(Some((reply, cursor.at))),
-        Err(Stop::NeedMore) => Ok(None),
-        Err(Stop::Broken) => Err(ReplyDecodeError),
+/// The bytes are not a reply.
+pub fn read_reply(input: &[u8]) -> io::Result<Option<(Reply<'static>, usize)>> {
+    let mut parser = Parser { input, input_bytes: input.len(), bytes_left: FRAME_BYTES_MAX };
+    match parser.frame(DEPTH_MAX) {
+        Ok(frame) => Ok(Some((frame.into_reply()?, input.len() - parser.input.len()))),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
-enum Stop {
-    NeedMore,
-    Broken,
+/// Reads replies from a blocking stream.
+#[derive(Debug)]
+pub struct FrameReader<S>(BufReader<S>);
+
+impl<S: Read> FrameReader<S> {
+    /// Wraps a stream in a buffer.
+    pub fn new(stream: S) -> Self {
+        Self(BufReader::with_capacity(64 << 10, stream))
+    }
+
+    /// The stream, for writing.
+    pub fn stream(&mut self) -> &mut S {
+        self.0.get_mut()
+    }
+
+    /// The buffered input, for bytes that are not a reply.
+    pub fn raw(&mut self) -> &mut BufReader<S> {
+        &mut self.0
+    }
+
+    /// Returns the stream, and drops buffered input.
+    pub fn into_stream(self) -> S {
+        self.0.into_inner()
+    }
+
+    /// Reads the next reply, and skips its attributes.
+    ///
+    /// # Errors
+    /// The stream has ended or failed, or the reply is malformed or too large.
+    pub fn read(&mut self) -> io::Result<Frame> {
+        Parser { input: &mut self.0, input_bytes: usize::MAX, bytes_left: FRAME_BYTES_MAX }
+            .frame(DEPTH_MAX)
+    }
 }
 
-struct Cursor<'a> {
-    input: &'a [u8],
-    at: usize,
+/// Parses one reply.
+struct Parser<R> {
+    input: R,
+    /// The length of a buffer. A longer string is incomplete, and is not copied again each time that the buffer grows.
+    input_bytes: usize,
+    /// The memory that the reply may still take.
+    bytes_left: usize,
 }
 
-impl<'a> Cursor<'a> {
-    fn line(&mut self) -> Result<&'a [u8], Stop> {
-        let rest = self.input.get(self.at..).unwrap_or_default();
-        let end = rest.windows(2).position(|pair| pair == b"\r\n").ok_or(Stop::NeedMore)?;
-        self.at += end + 2;
-        rest.get(..end).ok_or(Stop::Broken)
+impl<R: BufRead> Parser<R> {
+    fn charge(&mut self, bytes: usize) -> io::Result<()> {
+        let text = "the answer does not fit into memory. Ask for less at a time, such as by SCAN";
+        self.bytes_left =
+            self.bytes_left.checked_sub(bytes).ok_or_else(|| io::Error::other(text))?;
+        Ok(())
     }
 
-    fn length(line: &[u8]) -> Result<Option<usize>, Stop> {
-        match parse_int(line) {
-            Some(-1) => Ok(None),
-            Some(value) => usize::try_from(value).map(Some).map_err(|_| Stop::Broken),
-            None => Err(Stop::Broken),
-        }
-    }
-
-    fn bytes(&mut self, length: usize) -> Result<&'a [u8], Stop> {
-        let end = self.at.checked_add(length).ok_or(Stop::Broken)?;
-        let bytes = self.input.get(self.at..end).ok_or(Stop::NeedMore)?;
-        match self.input.get(end..end + 2) {
-            Some(b"\r\n") => self.at = end + 2,
-            Some(_) => return Err(Stop::Broken),
-            None => return Err(Stop::NeedMore),
-        }
-        Ok(bytes)
-    }
-
-    fn reply(&mut self, depth: usize) -> Result<Reply<'static>, Stop> {
-        let depth = depth.checked_sub(1).ok_or(Stop::Broken)?;
+    fn frame(&mut self, depth: usize) -> io::Result<Frame> {
+        let depth = depth.checked_sub(1).ok_or_else(|| broken("answers nest too deeply"))?;
+        self.charge(ELEMENT_BYTES)?;
         let line = self.line()?;
-        let (mark, rest) = line.split_first().ok_or(Stop::Broken)?;
+        let (mark, rest) = line.split_first().ok_or_else(|| broken("an empty line"))?;
+        let text = rest.to_vec();
+        self.charge(text.len())?;
         Ok(match mark {
-            b'+' if rest == b"OK" => Reply::Ok,
-            b'+' => Reply::Status(rest.to_vec().into()),
-            b'-' => Reply::Error(ReplyError::made(rest)),
-            b':' => Reply::Int(parse_int(rest).ok_or(Stop::Broken)?),
-            b'(' => Reply::BigNumber(rest.to_vec().into()),
-            b'_' => Reply::Nil,
-            b'#' => Reply::Bool(rest == b"t"),
-            b',' => {
-                let text = std::str::from_utf8(rest).map_err(|_| Stop::Broken)?;
-                Reply::Double(text.parse().map_err(|_| Stop::Broken)?)
-            }
-            b'$' => match Self::length(rest)? {
-                None => Reply::Nil,
-                Some(length) => Reply::bulk_owned(self.bytes(length)?),
+            b'+' => Frame::Status(text),
+            b'-' => Frame::Error(text),
+            b':' => Frame::Int(number(rest)?),
+            b',' => Frame::Double(text),
+            b'(' => Frame::BigNumber(text),
+            b'_' => Frame::Nil,
+            b'#' => match rest {
+                b"t" => Frame::Bool(true),
+                b"f" => Frame::Bool(false),
+                _ => return Err(broken("Bad bool value")),
             },
-            b'=' => {
-                let length = Self::length(rest)?.ok_or(Stop::Broken)?;
-                let text = self.bytes(length)?;
-                match text.split_at_checked(4).ok_or(Stop::Broken)? {
-                    (b"txt:", text) => Reply::Verbatim(text.to_vec().into()),
-                    ([format @ .., b':'], text) => {
-                        let format = format.try_into().map_err(|_| Stop::Broken)?;
-                        Reply::VerbatimAs(format, text.to_vec().into())
-                    }
-                    _ => return Err(Stop::Broken),
+            b'$' => self.bulk(rest)?.map_or(Frame::Nil, Frame::Bulk),
+            b'!' => self.bulk(rest)?.map_or(Frame::Nil, Frame::Error),
+            b'=' => match self.bulk(rest)? {
+                Some(mut text) if text.get(3) == Some(&b':') => {
+                    let format = [text[0], text[1], text[2]];
+                    text.drain(..4);
+                    Frame::Verbatim(format, text)
                 }
-            }
-            b'*' => match Self::length(rest)? {
-                None => Reply::NilArray,
-                Some(count) => Reply::Array(self.replies(count, depth)?),
+                _ => return Err(broken("Verbatim string 4 bytes of content type are missing")),
             },
-            b'~' => {
-                let count = Self::length(rest)?.ok_or(Stop::Broken)?;
-                Reply::Set(self.replies(count, depth)?)
-            }
-            b'>' => {
-                let count = Self::length(rest)?.ok_or(Stop::Broken)?;
-                Reply::Push(self.replies(count, depth)?)
-            }
+            b'*' => match number(rest)? {
+                -1 => Frame::NilArray,
+                _ => Frame::Array(self.elements(rest, 1, depth)?),
+            },
+            b'~' => Frame::Set(self.elements(rest, 1, depth)?),
+            b'>' => Frame::Push(self.elements(rest, 1, depth)?),
             b'%' => {
-                let count = Self::length(rest)?.ok_or(Stop::Broken)?;
-                let mut flat =
-                    self.replies(count.checked_mul(2).ok_or(Stop::Broken)?, depth)?.into_iter();
-                let mut pairs = Vec::new();
+                let mut flat = self.elements(rest, 2, depth)?.into_iter();
+                let mut pairs = Vec::with_capacity(flat.len() / 2);
                 while let (Some(key), Some(value)) = (flat.next(), flat.next()) {
                     pairs.push((key, value));
                 }
-                Reply::Map(pairs)
+                Frame::Map(pairs)
             }
-            _ => return Err(Stop::Broken),
+            b'|' => {
+                self.elements(rest, 2, depth)?;
+                return self.frame(depth);
+            }
+            other => {
+                let shown = other.escape_ascii();
+                return Err(broken(&format!("got \"{shown}\" as reply type byte")));
+            }
         })
     }
 
-    fn replies(&mut self, count: usize, depth: usize) -> Result<Vec<Reply<'static>>, Stop> {
-        let mut replies = Vec::new();
-        for _ in 0..count {
-            replies.push(self.reply(depth)?);
+    /// A line without its end.
+    fn line(&mut self) -> io::Result<Vec<u8>> {
+        let mut line = Vec::new();
+        let mut some = (&mut self.input).take(LINE_BYTES_MAX as u64);
+        some.read_until(b'\n', &mut line)?;
+        if line.ends_with(b"\r\n") {
+            line.truncate(line.len() - 2);
+            return Ok(line);
         }
-        Ok(replies)
+        Err(match line.last() {
+            Some(b'\n') => broken("a line that does not end as it should"),
+            _ if line.len() == LINE_BYTES_MAX => broken("a line without an end"),
+            _ => io::ErrorKind::UnexpectedEof.into(),
+        })
     }
+
+    fn bulk(&mut self, length: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let length = match number(length)? {
+            -1 => return Ok(None),
+            length => {
+                usize::try_from(length).map_err(|_| broken("Bulk string length out of range"))?
+            }
+        };
+        self.charge(length)?;
+        if length > self.input_bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let mut text = Vec::new();
+        (&mut self.input).take(length as u64 + 2).read_to_end(&mut text)?;
+        if text.len() < length + 2 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if !text.ends_with(b"\r\n") {
+            return Err(broken("a string that is longer than it says"));
+        }
+        text.truncate(length);
+        Ok(Some(text))
+    }
+
+    fn elements(&mut self, count: &[u8], each: usize, depth: usize) -> io::Result<Vec<Frame>> {
+        let count = usize::try_from(number(count)?).ok().and_then(|count| count.checked_mul(each));
+        let count = count.ok_or_else(|| broken("Multi-bulk length out of range"))?;
+        let mut all = Vec::new(); // as they come: the count may lie
+        for _ in 0..count {
+            all.push(self.frame(depth)?);
+        }
+        Ok(all)
+    }
+}
+
+fn broken(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("Protocol error, {what}"))
+}
+
+fn number(text: &[u8]) -> io::Result<i64> {
+    parse_int(text).ok_or_else(|| broken("Bad integer value"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::resp::{Protocol, encode};
+
+    fn read(bytes: &[u8]) -> io::Result<Frame> {
+        FrameReader::new(bytes).read()
+    }
 
     /// What is encoded in RESP3 is read back the same; cut short, it is not whole yet.
     #[test]
@@ -152,11 +303,71 @@ mod tests {
         ]);
         let mut bytes = Vec::new();
         encode(&reply, Protocol::Resp3, &mut bytes);
-        assert_eq!(read_reply(&bytes), Ok(Some((reply, bytes.len()))));
-        for cut in 0..bytes.len() {
-            assert_eq!(read_reply(&bytes[..cut]), Ok(None), "{cut}");
+        let length = bytes.len();
+        bytes.extend(b"*-1\r\n");
+        let parse = |bytes: &[u8]| read_reply(bytes).expect("it is RESP");
+        assert_eq!(parse(&bytes), Some((reply, length)));
+        assert_eq!(parse(&bytes[length..]), Some((Reply::NilArray, 5)));
+        for cut in 0..length {
+            assert_eq!(parse(&bytes[..cut]), None, "{cut}");
         }
-        assert_eq!(read_reply(b"!x\r\n"), Err(ReplyDecodeError));
-        assert_eq!(read_reply(&b"*1\r\n".repeat(100)), Err(ReplyDecodeError));
+        for garbage in ["!x\r\n", ",x\r\n", "$1\r\nabc"] {
+            assert!(read_reply(garbage.as_bytes()).is_err(), "{garbage}");
+        }
+    }
+
+    /// Each type of RESP3 is read; attributes are passed over.
+    #[test]
+    fn all_types_are_read() {
+        let bytes = b"*8\r\n+OK\r\n-ERR no\r\n:-7\r\n,3.1410\r\n$-1\r\n|1\r\n+a\r\n+b\r\n=6\r\ntxt:hi\r\n%1\r\n$1\r\nk\r\n~1\r\n#t\r\n(123\r\n";
+        let map = (Frame::Bulk(b"k".into()), Frame::Set(vec![Frame::Bool(true)]));
+        let expected = vec![
+            Frame::Status(b"OK".into()),
+            Frame::Error(b"ERR no".into()),
+            Frame::Int(-7),
+            Frame::Double(b"3.1410".into()),
+            Frame::Nil,
+            Frame::Verbatim(*b"txt", b"hi".into()),
+            Frame::Map(vec![map]),
+            Frame::BigNumber(b"123".into()),
+        ];
+        assert_eq!(read(bytes).expect("it is whole"), Frame::Array(expected));
+        for cut in 0..bytes.len() {
+            let ended = read(&bytes[..cut]).expect_err("it is cut short");
+            assert_eq!(ended.kind(), io::ErrorKind::UnexpectedEof, "{cut}");
+        }
+    }
+
+    /// What is no answer, or one without an end, fails: it takes neither time nor memory for ever.
+    #[test]
+    fn garbage_fails() {
+        for garbage in
+            ["HTTP/1.1 400\r\n", "\r\n", ":x\r\n", "$-2\r\n", "$2\r\nabcd", "+a\n", "*-5\r\n"]
+        {
+            let ended = read(garbage.as_bytes()).expect_err(garbage);
+            assert_eq!(ended.kind(), io::ErrorKind::InvalidData, "{garbage}");
+        }
+        assert!(read(&b"*1\r\n".repeat(100_000)).is_err(), "nested without end");
+        assert!(read(&b"|0\r\n".repeat(100_000)).is_err(), "attributes without end");
+        assert!(FrameReader::new(io::repeat(b'+')).read().is_err(), "a line without end");
+        let endless = b"*9223372036854775807\r\n".chain(io::repeat(b'x'));
+        assert!(FrameReader::new(endless).read().is_err());
+        let endless = b"*1000000000\r\n".chain(Repeated(b":1\r\n", 0));
+        let input = BufReader::new(endless);
+        let mut parser = Parser { input, input_bytes: usize::MAX, bytes_left: 1 << 20 };
+        assert!(parser.frame(DEPTH_MAX).is_err_and(|why| why.to_string().contains("does not fit")));
+    }
+
+    /// The same bytes again and again.
+    struct Repeated(&'static [u8], usize);
+
+    impl Read for Repeated {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            for place in buffer.iter_mut() {
+                *place = self.0[self.1 % self.0.len()];
+                self.1 += 1;
+            }
+            Ok(buffer.len())
+        }
     }
 }

@@ -280,13 +280,9 @@ impl Client {
 
     pub(crate) fn receive(&mut self) -> io::Result<Reply<'static>> {
         loop {
-            match read_reply(&self.input) {
-                Ok(Some((reply, consumed))) => {
-                    self.input.drain(..consumed);
-                    return Ok(reply);
-                }
-                Ok(None) => {}
-                Err(error) => return Err(io::Error::other(format!("{error:?}"))),
+            if let Some((reply, consumed)) = read_reply(&self.input)? {
+                self.input.drain(..consumed);
+                return Ok(reply);
             }
             let mut buffer = [0; 4096];
             let read = match self.stream.read(&mut buffer) {
