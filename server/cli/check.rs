@@ -1,19 +1,18 @@
 //! `steadfast check`: what a data directory holds, file by file, and whether a node can begin with it. Changes nothing.
 #![allow(clippy::print_stdout)] // a tool on the command line
 
+use std::error::Error;
 use std::process::ExitCode;
 
-use steadfast_replication::storage::examine;
+use steadfast_replication::storage::{Examined, examine};
 use steadfast_server::os::FileDisk;
 
 /// Prints what was found; fails if something is damaged, or if no node would start with it.
 pub(crate) fn run(directory: &str) -> ExitCode {
-    let examined = FileDisk::existing(directory)
-        .and_then(|disk| examine(&disk).map_err(|error| error.to_string()));
-    let examined = match examined {
+    let examined = match examine_directory(directory) {
         Ok(examined) => examined,
-        Err(text) => {
-            eprintln!("steadfast: {text}");
+        Err(error) => {
+            eprintln!("steadfast: {error}");
             return ExitCode::FAILURE;
         }
     };
@@ -40,4 +39,8 @@ pub(crate) fn run(directory: &str) -> ExitCode {
         }
     }
     if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn examine_directory(directory: &str) -> Result<Examined, Box<dyn Error>> {
+    Ok(examine(&FileDisk::existing(directory)?)?)
 }

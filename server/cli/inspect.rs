@@ -1,6 +1,7 @@
 //! `steadfast inspect`: what stands in the log and in the snapshot of a data directory, for people and as lines of JSON. Changes nothing.
 #![allow(clippy::print_stdout)] // a tool on the command line
 
+use std::error::Error;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -10,7 +11,8 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Body, Call, Op, Part};
 use steadfast_core::machine::{ReadOutcome, StateMachine};
-use steadfast_replication::storage::{Recovered, recovered};
+use steadfast_core::snapshot::SnapshotError;
+use steadfast_replication::storage::recovered;
 use steadfast_replication::types::LogEntry;
 use steadfast_server::os::FileDisk;
 
@@ -48,6 +50,15 @@ pub(crate) enum Inspected {
         #[arg(long)]
         json: bool,
     },
+}
+
+/// Why there is no snapshot to print.
+#[derive(Debug, thiserror::Error)]
+enum InspectError {
+    #[error("there is no snapshot yet: all is in the log (steadfast inspect log).")]
+    NoSnapshot,
+    #[error("the snapshot can't be read: {0}.")]
+    Snapshot(#[source] SnapshotError),
 }
 
 /// One line; what does not apply is left out.
@@ -120,9 +131,7 @@ pub(crate) fn run(what: &Inspected) -> ExitCode {
         Inspected::Log { dir, from, to, no_values, .. } => {
             print_log(dir, *from, *to, *no_values, &mut print)
         }
-        Inspected::Snapshot { dir, keys, .. } => FileDisk::existing(dir)
-            .and_then(|disk| recovered(&disk).map_err(|error| error.to_string()))
-            .and_then(|found| tell_snapshot(&found, *keys, &mut print)),
+        Inspected::Snapshot { dir, keys, .. } => print_snapshot(dir, *keys, &mut print),
     };
     match told {
         Ok(()) => ExitCode::SUCCESS,
@@ -139,14 +148,14 @@ fn print_log(
     to: u64,
     no_values: bool,
     print: &mut impl FnMut(&Line),
-) -> Result<(), String> {
+) -> Result<(), Box<dyn Error>> {
     let log = replay::open(Path::new(dir))?;
     log.damage().for_each(|damage| eprintln!("steadfast: warning: {damage}"));
     let from = from.unwrap_or_else(|| log.newest_snapshot() + 1);
     let mut numbers = RequestNumbers::default();
     // Earlier entries may hold the first parts of a large request.
     for entry in log.entries(0..=to) {
-        let entry = entry.map_err(|error| error.to_string())?;
+        let entry = entry?;
         let is_shown = entry.index >= from;
         let lines = lines_of(&entry, no_values || !is_shown, &mut numbers);
         lines.iter().filter(|_| is_shown).for_each(&mut *print);
@@ -240,18 +249,15 @@ fn readable(bytes: &[u8]) -> String {
 }
 
 /// The newest snapshot, then each of its databases, or each key.
-fn tell_snapshot(
-    found: &Recovered,
+fn print_snapshot(
+    dir: &str,
     keys: bool,
     print: &mut impl FnMut(&Line),
-) -> Result<(), String> {
-    let Some((meta, chunks)) = &found.snapshot else {
-        return Err(
-            "there is no snapshot yet: all is in the log (steadfast inspect log).".to_owned()
-        );
-    };
+) -> Result<(), Box<dyn Error>> {
+    let found = recovered(&FileDisk::existing(dir)?)?;
+    let (meta, chunks) = found.snapshot.as_ref().ok_or(InspectError::NoSnapshot)?;
     let machine = StateMachine::restore(&mut chunks.iter().map(|chunk| &chunk[..]));
-    let machine = machine.map_err(|error| format!("the snapshot can't be read: {error}."))?;
+    let machine = machine.map_err(InspectError::Snapshot)?;
     let what = format!("the state in {} bytes", meta.bytes);
     print(&Line { entry: Some(meta.index), term: Some(meta.term), ..Line::of(what) });
     for db in machine.databases_in_use() {

@@ -15,7 +15,8 @@ mod recover;
 mod redis_cli;
 mod replay;
 
-use std::io::Write;
+use std::error::Error;
+use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -47,6 +48,15 @@ const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 #[global_allocator]
 static ALLOCATOR: SpillingAllocator = SpillingAllocator::new();
+
+/// The errors of a server's start that do not come from the library.
+#[derive(Debug, thiserror::Error)]
+enum StartError {
+    #[error("the environment variable {0} is not UTF-8. Set it to a text value")]
+    Environment(String),
+    #[error("cannot start: {0}")]
+    System(#[source] io::Error),
+}
 
 fn main() -> ExitCode {
     let command = CommandLine::of(std::env::args_os()).command;
@@ -112,7 +122,7 @@ fn limit_allocator(config: &Config, dir: &Path) {
 }
 
 fn print(text: &[u8]) -> ExitCode {
-    ExitCode::from(u8::from(std::io::stdout().write_all(text).is_err()))
+    ExitCode::from(u8::from(io::stdout().write_all(text).is_err()))
 }
 
 fn serve(words: &[String]) -> ExitCode {
@@ -144,15 +154,15 @@ fn serve(words: &[String]) -> ExitCode {
     });
     match started {
         Ok(()) => ExitCode::SUCCESS,
-        Err(text) => {
-            answer_parent(&text);
-            eprintln!("steadfast: {text}");
+        Err(error) => {
+            answer_parent(&error.to_string());
+            eprintln!("steadfast: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn start(mut config: Config) -> Result<(), String> {
+fn start(mut config: Config) -> Result<(), Box<dyn Error>> {
     hide_arguments(&config);
     set_up_allocator();
     fit_open_files(&mut config);
@@ -168,7 +178,7 @@ fn start(mut config: Config) -> Result<(), String> {
     let disk = FileDisk::open(&config.dir)?;
     make_directory_private(config.dir.as_ref(), config.unixsocket.as_ref());
     limit_allocator(&config, config.dir.as_ref());
-    let handle = disk.handle().map_err(|error| format!("cannot start: {error}"))?;
+    let handle = disk.handle().map_err(StartError::System)?;
     let rdb_directory = RdbDirectory::new(&config.dir, Some(handle));
     let predecessor = import::predecessor(&config, &disk, &rdb_directory)?;
     run_on(disk, config, credentials, rdb_directory, predecessor)
@@ -181,11 +191,11 @@ fn run_on(
     credentials: Credentials,
     rdb_directory: RdbDirectory,
     predecessor: Option<Predecessor>,
-) -> Result<(), String> {
+) -> Result<(), Box<dyn Error>> {
     let questions = http::open(&config)?;
     let _pid_file = PidFile::write(&config.pidfile);
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
-    let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
+    let runtime = runtime.map_err(StartError::System)?;
     if std::process::id() == 1 {
         runtime.spawn_local(entrypoint::bury_orphans());
     }
@@ -207,11 +217,11 @@ fn run_on(
     };
     let ended = runtime.block_on(run(config, parts, stop));
     tracker.end_replay();
-    ended.map_err(|error| error.to_string())
+    Ok(ended?)
 }
 
 /// Reads the configuration. A variable that is not UTF-8 is an error, so that such a password does not count as no password.
-fn read_config(words: &[String]) -> Result<Started, String> {
+fn read_config(words: &[String]) -> Result<Started, Box<dyn Error>> {
     let invalid = std::cell::Cell::new(None);
     let started = Config::start(words, &|name| {
         std::env::var_os(name)?
@@ -219,7 +229,8 @@ fn read_config(words: &[String]) -> Result<Started, String> {
             .inspect_err(|_| invalid.set(Some(name.to_owned())))
             .ok()
     });
-    invalid.take().map_or(started, |name| {
-        Err(format!("the environment variable {name} is not UTF-8. Set it to a text value"))
-    })
+    match invalid.take() {
+        Some(name) => Err(StartError::Environment(name).into()),
+        None => Ok(started?),
+    }
 }

@@ -2,19 +2,20 @@
 //! The snapshot and the log are streamed, and only one state is in memory.
 
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use steadfast_core::entry::{Body, NODE_ITSELF, Request};
+use steadfast_core::entry::{Body, EntryError, NODE_ITSELF, Request};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::snapshot::Restoring;
-use steadfast_replication::storage::Salvage;
+use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_server::import::UNDER_WAY;
-use steadfast_server::os::FileDisk;
+use steadfast_server::os::{DirectoryError, FileDisk};
 use steadfast_server::replica::lazy_free::KEYS_AT_ONCE;
 use steadfast_server::replica::sandbox::LuaSurroundings;
 
@@ -22,6 +23,41 @@ use crate::logged_requests::summary;
 
 /// A request that runs for this long is named, so that the operator can skip it.
 const SLOW_REQUEST: Duration = Duration::from_secs(3);
+
+/// Why a data directory cannot be read or replayed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplayError {
+    #[error("{} is not valid UTF-8.", .0.display())]
+    NotUtf8(PathBuf),
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("{} holds no data of a node.", .0.display())]
+    NoData(PathBuf),
+    #[error(
+        "the node in {} was stopped while it imported data from Redis, and holds only a part. Start it again to repeat the import.",
+        .0.display()
+    )]
+    ImportUnfinished(PathBuf),
+    #[error(
+        "entry {from} is outside the part of the log that can be replayed to entry {to}: entries were compacted or are damaged. The \
+         directory can provide the state at entries {}.",
+        .available.join(" and ")
+    )]
+    OutOfRange { from: u64, to: u64, available: Vec<String> },
+    #[error("cannot load the snapshot at entry {index}: {source}.")]
+    Snapshot { index: u64, source: Box<dyn Error> },
+    #[error("{0}.")]
+    ReadEntry(#[source] StoreError),
+    #[error("cannot apply entry {index}: {source}. Use the release that wrote it, or recover with --to {}.", .index - 1)]
+    Apply { index: u64, source: EntryError },
+    #[error(
+        "--skip {skip} matches no request. `steadfast inspect log DIR --from {index} --to {index}` lists the entry's requests.",
+        index = .skip.index
+    )]
+    UnusedSkip { skip: Skip },
+}
 
 /// Requests to leave out of a replay: `INDEX` or `INDEX:N`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -59,19 +95,16 @@ impl fmt::Display for Skip {
 }
 
 /// Reads a data directory. No node can start on it while the result exists.
-pub(crate) fn open(dir: &Path) -> Result<Salvage<FileDisk>, String> {
-    let name = dir.to_str().ok_or_else(|| format!("{} is not valid UTF-8.", dir.display()))?;
-    let log = Salvage::read(FileDisk::existing(name)?).map_err(|error| error.to_string())?;
-    log.ok_or_else(|| format!("{name} holds no data of a node."))
+pub(crate) fn open(dir: &Path) -> Result<Salvage<FileDisk>, ReplayError> {
+    let name = dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?;
+    let log = Salvage::read(FileDisk::existing(name)?)?;
+    log.ok_or_else(|| ReplayError::NoData(dir.into()))
 }
 
 /// Refuses the directory of a node that holds only part of the data of the Redis that it replaces.
-pub(crate) fn check_import_finished(dir: &Path) -> Result<(), String> {
+pub(crate) fn check_import_finished(dir: &Path) -> Result<(), ReplayError> {
     if dir.join(UNDER_WAY).exists() {
-        return Err(format!(
-            "the node in {} was stopped while it imported data from Redis, and holds only a part. Start it again to repeat the import.",
-            dir.display()
-        ));
+        return Err(ReplayError::ImportUnfinished(dir.into()));
     }
     Ok(())
 }
@@ -90,7 +123,7 @@ pub(crate) fn replay(
     log: &Salvage<FileDisk>,
     to: u64,
     skips: &BTreeSet<Skip>,
-) -> Result<Replayed, String> {
+) -> Result<Replayed, ReplayError> {
     let latest_start = skips.first().map_or(to, |skip| skip.index - 1);
     let ranges: Vec<_> = log.ranges().collect();
     let usable = ranges.iter().filter(|range| *range.start() <= latest_start && to <= *range.end());
@@ -98,31 +131,24 @@ pub(crate) fn replay(
     for start in usable.map(|range| *range.start()) {
         match restore(log, start) {
             Ok(machine) => return watched(|running| apply(log, machine, to, skips, running)),
-            Err(error) => {
-                failure = Some(format!("cannot load the snapshot at entry {start}: {error}."));
-            }
+            Err(source) => failure = Some(ReplayError::Snapshot { index: start, source }),
         }
     }
     Err(failure.unwrap_or_else(|| {
         let ranges = ranges.iter().map(|range| format!("{} to {}", range.start(), range.end()));
-        format!(
-            "entry {latest_start} is outside the part of the log that can be replayed to entry {to}: entries were compacted or are \
-             damaged. The directory can provide the state at entries {}.",
-            ranges.collect::<Vec<_>>().join(" and ")
-        )
+        ReplayError::OutOfRange { from: latest_start, to, available: ranges.collect() }
     }))
 }
 
-fn restore(log: &Salvage<FileDisk>, index: u64) -> Result<StateMachine, String> {
+fn restore(log: &Salvage<FileDisk>, index: u64) -> Result<StateMachine, Box<dyn Error>> {
     if index == 0 {
         return Ok(StateMachine::new());
     }
     let mut restoring = Restoring::default();
     for chunk in log.snapshot(index) {
-        let chunk = chunk.map_err(|error| error.to_string())?;
-        restoring.feed(&chunk).map_err(|error| error.to_string())?;
+        restoring.feed(&chunk?)?;
     }
-    restoring.finish().map_err(|error| error.to_string())
+    Ok(restoring.finish()?)
 }
 
 fn apply(
@@ -131,13 +157,13 @@ fn apply(
     to: u64,
     skips: &BTreeSet<Skip>,
     running: &Running,
-) -> Result<Replayed, String> {
+) -> Result<Replayed, ReplayError> {
     let mut lua = LuaSurroundings::new();
     let mut sink =
         Skipper { running, pending: Vec::new(), used: BTreeSet::new(), lines: Vec::new() };
     let mut refused_before_skip = None;
     for entry in log.entries(machine.applied_index() + 1..=to) {
-        let entry = entry.map_err(|error| format!("{error}."))?;
+        let entry = entry.map_err(ReplayError::ReadEntry)?;
         let index = entry.index;
         running.index.store(index, Ordering::Relaxed);
         running.request.store(0, Ordering::Relaxed);
@@ -148,16 +174,11 @@ fn apply(
         }
         // The payload of a membership change is for Raft, not for the state machine.
         let payload = if entry.kind == 0 { &entry.payload[..] } else { &[] };
-        machine.apply(index, payload, &mut lua, &mut sink).map_err(|error| {
-            format!(
-                "cannot apply entry {index}: {error}. Use the release that wrote it, or recover with --to {}.",
-                index - 1
-            )
-        })?;
+        machine
+            .apply(index, payload, &mut lua, &mut sink)
+            .map_err(|source| ReplayError::Apply { index, source })?;
         if let Some(unused) = sink.pending.iter().find(|skip| !sink.used.contains(skip)) {
-            return Err(format!(
-                "--skip {unused} matches no request. `steadfast inspect log DIR --from {index} --to {index}` lists the entry's requests."
-            ));
+            return Err(ReplayError::UnusedSkip { skip: *unused });
         }
         while !machine.reclaim(KEYS_AT_ONCE) {}
     }

@@ -8,6 +8,7 @@ use steadfast_server::config::{address, parse_address};
 use steadfast_server::resp::Frame;
 
 use super::args::ClusterArgs;
+use super::error::ClusterError;
 use crate::client::args::{NodeArgs, password};
 use crate::client::{Link, Place, plain};
 
@@ -84,22 +85,20 @@ pub(super) struct Leader {
 
 impl Leader {
     /// Has it do something.
-    pub(super) fn call(&mut self, words: &[&str]) -> Result<Frame, String> {
-        self.connection.call(words).map_err(|why| self.lost(&why))
+    pub(super) fn call(&mut self, words: &[&str]) -> Result<Frame, ClusterError> {
+        self.connection
+            .call(words)
+            .map_err(|source| ClusterError::LeaderLost { id: self.id, source })
     }
 
     /// Asks it again.
-    pub(super) fn ask(&mut self) -> Result<Report, String> {
-        ask(&mut self.connection).map_err(|why| self.lost(&why))
-    }
-
-    fn lost(&self, why: &io::Error) -> String {
-        format!("node {} does not answer any more: {why}. See `steadfast cluster status`.", self.id)
+    pub(super) fn ask(&mut self) -> Result<Report, ClusterError> {
+        ask(&mut self.connection).map_err(|source| ClusterError::LeaderLost { id: self.id, source })
     }
 }
 
 /// All nodes in the order of their ids, as the one that was named lists them, and what each says.
-pub(super) fn all(args: &ClusterArgs) -> Result<Vec<Seen>, String> {
+pub(super) fn all(args: &ClusterArgs) -> Result<Vec<Seen>, ClusterError> {
     let (mut connection, own) = named(args)?;
     let nodes = nodes(args, &mut connection)?;
     let mut own = Some(own);
@@ -115,7 +114,7 @@ pub(super) fn all(args: &ClusterArgs) -> Result<Vec<Seen>, String> {
 ///
 /// # Errors
 /// A sentence: the named node does not answer, nobody leads, or who does can't be reached from here.
-pub(super) fn leader(args: &ClusterArgs) -> Result<Leader, String> {
+pub(super) fn leader(args: &ClusterArgs) -> Result<Leader, ClusterError> {
     let (mut connection, report) = named(args)?;
     if report.leads() {
         return Ok(Leader { id: report.id, report, connection });
@@ -134,8 +133,7 @@ pub(super) fn leader(args: &ClusterArgs) -> Result<Leader, String> {
         seen.push((node, said));
     }
     let by_hearsay = followed(&seen, Some(&report));
-    Err(by_hearsay
-        .map_or_else(|| "nobody leads.".to_owned(), |(node, why)| out_of_reach(node, why)))
+    Err(by_hearsay.map_or(ClusterError::NoLeader, |(node, why)| out_of_reach(node, why)))
 }
 
 /// Whom the others follow though it can't be reached from here, and why not. Who answers is believed before those who speak of it; of
@@ -151,13 +149,12 @@ pub(super) fn followed<'a>(
 }
 
 /// What to do about a leader that can't be reached.
-pub(super) fn out_of_reach(node: &Listed, why: &io::Error) -> String {
-    format!(
-        "node {} leads, by what the others say, and can't be reached from here at {}: {why}. Run this where that address can be reached, \
-         such as on the machine or in the container of a node, or name that node itself with --host and --port.",
-        node.id,
-        node.address()
-    )
+pub(super) fn out_of_reach(node: &Listed, why: &io::Error) -> ClusterError {
+    ClusterError::LeaderUnreachable {
+        id: node.id,
+        address: node.address(),
+        reason: why.to_string(),
+    }
 }
 
 /// The cluster as a node sees it that is to stay, where one can be reached: who goes says nothing any more in the end.
@@ -173,28 +170,26 @@ pub(super) fn without(args: &ClusterArgs, leaving: u64) -> ClusterArgs {
 }
 
 /// The node that was named, and what it says.
-fn named(args: &ClusterArgs) -> Result<(Link, Report), String> {
+fn named(args: &ClusterArgs) -> Result<(Link, Report), ClusterError> {
     let answer = connect(args, &args.node.host, args.node.port).and_then(|mut connection| {
         let report = ask(&mut connection)?;
         Ok((connection, report))
     });
-    answer.map_err(|why| tells_nothing(args, &why))
+    answer.map_err(|why| tells_nothing(args, why))
 }
 
-fn tells_nothing(args: &ClusterArgs, why: &io::Error) -> String {
-    let (node, why) = (address(&args.node.host, args.node.port), why.to_string());
-    match reason_of_loading(&why) {
-        Some(reason) => format!(
-            "{node} does not serve, and accepts no login until it does: {reason}. Ask another node about the cluster."
-        ),
-        None => format!("{node} does not say who the nodes are: {why}"),
+fn tells_nothing(args: &ClusterArgs, source: io::Error) -> ClusterError {
+    let address = address(&args.node.host, args.node.port);
+    match reason_of_loading(&source.to_string()) {
+        Some(reason) => ClusterError::Loading { address, reason: reason.to_owned() },
+        None => ClusterError::NoNodeList { address, source },
     }
 }
 
 /// The nodes by the one that was named, in the order of their ids.
-fn nodes(args: &ClusterArgs, connection: &mut Link) -> Result<Vec<Listed>, String> {
+fn nodes(args: &ClusterArgs, connection: &mut Link) -> Result<Vec<Listed>, ClusterError> {
     let text = text_of(connection, &["RAFT", "NODES"]);
-    let text = text.map_err(|why| tells_nothing(args, &why))?;
+    let text = text.map_err(|why| tells_nothing(args, why))?;
     let mut nodes: Vec<Listed> = text.lines().filter_map(listed).collect();
     // It was reached where it was named, whatever it announces.
     let asked = nodes.iter_mut().filter(|node| node.is_asked);

@@ -5,6 +5,7 @@
 
 pub(crate) mod args;
 mod discovery;
+mod error;
 mod members;
 mod status;
 
@@ -17,6 +18,7 @@ use steadfast_server::os::FileDisk;
 use steadfast_server::resp::Frame;
 
 use args::{ClusterAction, ClusterArgs};
+use error::ClusterError;
 
 /// How long it may take until another leads: some election timeouts.
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
@@ -29,7 +31,10 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
         ClusterAction::Secret { dir } => stored_secret(dir),
         ClusterAction::Transfer { node } => hand_over(args, Some(*node)),
         ClusterAction::Stepdown => hand_over(args, None),
-        change => members::change(args, change),
+        ClusterAction::Add { node, learner } => members::add(args, node, *learner),
+        ClusterAction::Promote { node } => members::promote(args, *node),
+        ClusterAction::Replace { old, new } => members::replace(args, *old, new),
+        ClusterAction::Remove { node } => members::remove(args, *node),
     };
     match done {
         Ok(text) => {
@@ -44,20 +49,17 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
 }
 
 /// Reads the cluster secret from a data directory. No command returns it, so that a client's password never gives access to the peer port.
-fn stored_secret(dir: &str) -> Result<String, String> {
-    let meta = storage::identity(&FileDisk::unlocked(dir)?).map_err(|error| error.to_string())?;
+fn stored_secret(dir: &str) -> Result<String, ClusterError> {
+    let meta = storage::identity(&FileDisk::unlocked(dir)?)?;
     match meta.filter(|meta| !meta.formation.is_empty() && !meta.secret.is_empty()) {
         Some(meta) => Ok(meta.secret.reveal()),
-        None => Err(format!(
-            "{dir} holds no cluster secret. Name the data directory of a member that has been started and has joined its cluster."
-        )),
+        None => Err(ClusterError::NoSecret(dir.to_owned())),
     }
 }
 
 /// Has the given node lead, or any other; answers once somebody else does.
-fn hand_over(args: &ClusterArgs, to: Option<u64>) -> Result<String, String> {
-    let mut leader =
-        discovery::leader(args).map_err(|why| format!("{why} Nothing was changed."))?;
+fn hand_over(args: &ClusterArgs, to: Option<u64>) -> Result<String, ClusterError> {
+    let mut leader = discovery::leader(args).map_err(|why| ClusterError::NotStarted(why.into()))?;
     if to == Some(leader.id) {
         return Ok(format!("node {} leads already\n", leader.id));
     }
@@ -65,9 +67,7 @@ fn hand_over(args: &ClusterArgs, to: Option<u64>) -> Result<String, String> {
     if let Some(to) = to
         && !known.contains(&to)
     {
-        return Err(format!(
-            "there is no node {to}; the nodes are {known:?}. Nothing was changed."
-        ));
+        return Err(ClusterError::UnknownNode { id: to, known });
     }
     let to_id = to.map(|to| to.to_string());
     let words = match &to_id {
@@ -76,7 +76,7 @@ fn hand_over(args: &ClusterArgs, to: Option<u64>) -> Result<String, String> {
     };
     let began = Instant::now();
     if let Frame::Error(text) = leader.call(&words)? {
-        return Err(String::from_utf8_lossy(&text).into_owned());
+        return Err(ClusterError::Rejected(String::from_utf8_lossy(&text).into_owned()));
     }
     while began.elapsed() < HANDED_OVER_WITHIN {
         let now = leader.ask()?;
@@ -85,13 +85,9 @@ fn hand_over(args: &ClusterArgs, to: Option<u64>) -> Result<String, String> {
             if to.is_none_or(|to| to == id) {
                 return Ok(format!("node {id} leads in term {term}, after {ms} ms\n"));
             }
-            return Err(format!("node {id} leads in term {term}, though another was asked for"));
+            return Err(ClusterError::OtherLeader { id, term });
         }
         sleep(LOOK_AGAIN);
     }
-    Err(format!(
-        "node {} still leads: the other may lack entries that it could not get in time, or be out of reach. Nothing was lost; see \
-         `steadfast cluster status`, and ask again.",
-        leader.id
-    ))
+    Err(ClusterError::StillLeader(leader.id))
 }

@@ -60,7 +60,7 @@ pub(super) fn run(args: &ClusterArgs, as_json: bool) -> ExitCode {
             (nodes, assessment)
         }
         Err(why) => {
-            let (health, states, problems) = (Health::Unknown, Vec::new(), vec![why]);
+            let (health, states, problems) = (Health::Unknown, Vec::new(), vec![why.to_string()]);
             (Vec::new(), Assessment { health, leader: None, states, problems, note: None })
         }
     };
@@ -171,7 +171,7 @@ fn assess(nodes: &[Seen]) -> Assessment {
         (false, false) => Health::Degraded,
         (false, true) => Health::Healthy,
     };
-    let note = remote.map(|(node, why)| discovery::out_of_reach(node, why));
+    let note = remote.map(|(node, why)| discovery::out_of_reach(node, why).to_string());
     Assessment { health, leader, states, problems, note }
 }
 

@@ -15,7 +15,8 @@ use steadfast_server::private_files::create_private_file;
 use steadfast_server::redis_format::{Reads, write_state};
 
 use super::args::ExportArgs;
-use crate::replay;
+use super::report::ExportError;
+use crate::replay::{self, ReplayError};
 
 /// Runs the tool to its end.
 pub(crate) fn run(args: &ExportArgs) -> ExitCode {
@@ -31,10 +32,10 @@ pub(crate) fn run(args: &ExportArgs) -> ExitCode {
     }
 }
 
-fn export(args: &ExportArgs) -> Result<String, String> {
+fn export(args: &ExportArgs) -> Result<String, ExportError> {
     let file = args.file.display();
     if args.file.exists() {
-        return Err(format!("{file} is there already, and was not changed: choose another name."));
+        return Err(ExportError::FileExists(args.file.clone()));
     }
     let (machine, note) = state_in(&args.dir)?;
     let mut part = args.file.clone().into_os_string();
@@ -44,9 +45,9 @@ fn export(args: &ExportArgs) -> Result<String, String> {
         fs::rename(&part, &args.file)?;
         Ok(written)
     });
-    let (keys, reads) = written.map_err(|error| {
+    let (keys, reads) = written.map_err(|source| {
         let _ = fs::remove_file(&part); // it may not be there
-        format!("cannot write {file}: {error}. The data directory was not changed.")
+        ExportError::Write { path: args.file.clone(), source }
     })?;
     let reads = if reads == Reads::Redis70 { "7.0" } else { "7.4" };
     Ok(format!("wrote {keys} keys to {file}, for Redis {reads} and later{note}"))
@@ -54,27 +55,24 @@ fn export(args: &ExportArgs) -> Result<String, String> {
 
 /// The state after the last entry of a directory's log, and a remark for the operator. The stored commit index is no limit: it lags behind
 /// the acknowledged writes, and no client was told that a later entry was not applied.
-fn state_in(dir: &Path) -> Result<(StateMachine, String), String> {
+fn state_in(dir: &Path) -> Result<(StateMachine, String), ExportError> {
     replay::check_import_finished(dir)?;
     let mut log = replay::open(dir)?;
     if !log.is_complete() {
         // A torn last write and a copy of a running node are incomplete too, but a node would start from them.
         drop(log);
-        recovered(&FileDisk::existing(&dir.to_string_lossy())?).map_err(|error| {
-            format!("{error}. Nothing was written. Salvage the directory with `steadfast recover`, and export the result.")
-        })?;
+        let disk = FileDisk::existing(&dir.to_string_lossy()).map_err(ReplayError::from)?;
+        recovered(&disk).map_err(ExportError::Damaged)?;
+        drop(disk); // it holds the directory's lock
         log = replay::open(dir)?;
     }
     if log.meta().is_some_and(|meta| meta.lost_to.is_some()) {
-        return Err(format!(
-            "the state in {} had diverged from the other nodes and was not repaired yet. Nothing was written. Export another node.",
-            dir.display()
-        ));
+        return Err(ExportError::Diverged(dir.into()));
     }
     log.damage().for_each(|damage| eprintln!("{damage}"));
     let end = log.end().index;
     if end == 0 {
-        return Err(format!("{} holds no data of a node.", dir.display()));
+        return Err(ReplayError::NoData(dir.into()).into());
     }
     let machine = replay::replay(&log, end, &BTreeSet::new())?.machine;
     let note = if log.voters().ids().count() > 1 {

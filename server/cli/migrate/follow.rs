@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use steadfast_server::config::parse_address;
-use steadfast_server::import::REPORTED_EACH;
 use steadfast_server::import::copier::Copier;
 use steadfast_server::import::feed::{self, Batches, Step};
+use steadfast_server::import::{ImportError, REPORTED_EACH};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::signal::ctrl_c;
 use tokio::sync::watch;
@@ -15,6 +15,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::args::ImportArgs;
 use super::psync::{LOOK_UP, Progress, Seen, Source};
+use super::report::{MigrateError, summary};
 use super::{before, connect, judged};
 use crate::client::Place;
 use crate::client::tls::TlsArgs;
@@ -23,9 +24,9 @@ use crate::client::tls::TlsArgs;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The Redis that is named.
-fn source(args: &ImportArgs, from: &str) -> Result<Source, String> {
+fn source(args: &ImportArgs, from: &str) -> Result<Source, MigrateError> {
     let (host, port) =
-        parse_address(from).ok_or_else(|| format!("--from {from} is not of the form host:port"))?;
+        parse_address(from).ok_or_else(|| MigrateError::SourceAddress(from.to_owned()))?;
     let of_environment = || std::env::var("IMPORT_FROM_PASSWORD").ok();
     let password = args.from_pass.clone().or_else(of_environment);
     // `--sni` is the name of the node.
@@ -43,7 +44,7 @@ fn source(args: &ImportArgs, from: &str) -> Result<Source, String> {
 }
 
 /// Copies a running Redis and follows it until it is enough.
-pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, String> {
+pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, MigrateError> {
     let source = source(args, from)?;
     let mut copier = connect(&args.target, true).await?;
     copier.begin(before(args)).await?;
@@ -54,23 +55,20 @@ pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, Stri
     let watches = Arc::clone(&progress);
     let watcher = move || source.watch(&watches, &tells);
     let started = std::thread::Builder::new().name("steadfast-watch".to_owned()).spawn(watcher);
-    started.map_err(|error| format!("cannot start a thread: {error}. Nothing was changed"))?;
+    started.map_err(ImportError::Thread)?;
 
     let mut following = Following { batches, seen, copied: false, until: None, lost: false };
     let followed = following.run(args, &mut copier, &progress).await;
     progress.ended.store(true, Ordering::Relaxed);
     let finished = match followed {
-        Ok(()) => copier.finish().await,
+        Ok(()) => copier.finish().await.map_err(MigrateError::from),
         Err(why) => Err(why),
     };
     let tally = &copier.tally;
-    finished.map_err(|why| tally.unfinished(&why))?;
-    let done = format!("copied {tally}; {}", tally.where_stored());
+    finished.map_err(|why| why.with_progress(tally))?;
+    let done = format!("copied {}", summary(tally));
     if following.lost {
-        return Err(format!(
-            "{done}. The Redis that was copied did not answer any more when the import ended: if it was stopped while clients were writing, \
-             their last commands may be missing. Compare, or start it and import again with --empty-first"
-        ));
+        return Err(MigrateError::SourceLost { done });
     }
     let done = format!(
         "{done}. What is written to the old Redis from now on does not come here. If nobody wrote there when this ended, nothing is missing: \
@@ -96,7 +94,7 @@ impl Following {
         args: &ImportArgs,
         copier: &mut Copier<S>,
         progress: &Progress,
-    ) -> Result<(), String> {
+    ) -> Result<(), MigrateError> {
         let mut beat = interval(REPORTED_EACH);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut asked = Box::pin(asked_to_end());
@@ -105,14 +103,14 @@ impl Following {
                 biased; // who asks is heard first
                 () = &mut asked => {
                     if !self.copied || self.until.is_some() {
-                        return Err("ended before everything was copied".to_owned());
+                        return Err(MigrateError::Interrupted);
                     }
                     eprintln!("asked to end: waiting for what the Redis has written until now. Ask again to end at once");
                     self.until = Some(self.seen.borrow().asked + 2); // one question may be under way
                     asked = Box::pin(asked_to_end());
                 }
                 batch = self.batches.recv() => {
-                    let batch = batch.ok_or("the thread that reads has ended")??;
+                    let batch = batch.ok_or(MigrateError::ReaderEnded)??;
                     self.take(args, copier, batch).await?;
                 }
                 advanced = copier.target.advance(&mut copier.tally), if copier.target.is_owed() => {
@@ -126,10 +124,7 @@ impl Following {
             }
             progress.confirmed.store(copier.target.confirmed, Ordering::Release);
             if !copier.tally.is_whole() && !args.skip_unsupported {
-                let missing = copier.tally.missing();
-                return Err(format!(
-                    "there is no such thing here: {missing}. If you can do without, say --skip-unsupported"
-                ));
+                return Err(MigrateError::Unsupported(copier.tally.missing()));
             }
         }
         Ok(())
@@ -140,7 +135,7 @@ impl Following {
         args: &ImportArgs,
         copier: &mut Copier<S>,
         batch: Vec<Step>,
-    ) -> Result<(), String> {
+    ) -> Result<(), MigrateError> {
         for step in batch {
             match &step {
                 Step::Note(text) => eprintln!("{text}"),

@@ -5,6 +5,7 @@ pub(crate) mod args;
 pub(crate) mod export;
 mod follow;
 mod psync;
+mod report;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -21,12 +22,12 @@ use tokio_rustls::TlsConnector;
 
 use args::{ImportArgs, RestoreArgs};
 use follow::follow;
+use report::{MigrateError, remarks, summary};
 
 use crate::client::args::{NodeArgs, password};
-use crate::client::plain;
 
 /// A connection, whatever it runs on.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
+trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
 /// Runs `steadfast import` to its end.
@@ -44,7 +45,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
     run(restore_backup(args))
 }
 
-fn run(work: impl Future<Output = Result<String, String>>) -> ExitCode {
+fn run(work: impl Future<Output = Result<String, MigrateError>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let done = match runtime {
         Ok(runtime) => {
@@ -52,7 +53,7 @@ fn run(work: impl Future<Output = Result<String, String>>) -> ExitCode {
             runtime.shutdown_background(); // it may wait for a signal that nobody sends any more
             done
         }
-        Err(error) => Err(format!("cannot start: {error}. Nothing was changed")),
+        Err(error) => Err(MigrateError::Runtime(error)),
     };
     match done {
         Ok(text) => {
@@ -66,33 +67,28 @@ fn run(work: impl Future<Output = Result<String, String>>) -> ExitCode {
     }
 }
 
-async fn import_files(args: &ImportArgs) -> Result<String, String> {
+async fn import_files(args: &ImportArgs) -> Result<String, MigrateError> {
     let files = Files::named(args.path.as_deref().unwrap_or_else(|| Path::new(".")))?;
     if args.keep && files.has_commands {
-        return Err("--keep is for an RDB file: the commands of an append-only file count on what was there when they ran, so a node must be \
-                    empty for them. Nothing was changed"
-            .to_owned());
+        return Err(MigrateError::KeepWithCommands);
     }
     let copier = connect(&args.target, files.has_commands).await?;
     let tally = bring_in(copier, files, before(args)).await?;
-    judged(args, &tally, format!("imported {tally}; {}", tally.where_stored()))
+    judged(args, &tally, format!("imported {}", summary(&tally)))
 }
 
-async fn restore_backup(args: &RestoreArgs) -> Result<String, String> {
+async fn restore_backup(args: &RestoreArgs) -> Result<String, MigrateError> {
     let files = Files::rdb(&args.file);
     let mut copier = connect(&args.target, false).await?;
     let shared = Shared::new(args.target.user.as_deref().unwrap_or_default());
     copier.shared = Some(shared.keeping_passwords(copier.has_default_password().await?));
     let before = if args.empty_first { Before::Emptied } else { Before::MustBeEmpty };
     let tally = bring_in(copier, files, before).await?;
-    let done = format!("restored {tally}; {}{}", tally.where_stored(), tally.remarks());
+    let done = format!("restored {}{}", summary(&tally), remarks(&tally));
     if tally.is_whole() {
         return Ok(done);
     }
-    Err(format!(
-        "{done}. But this is missing, because the node does not take it: {}",
-        tally.missing()
-    ))
+    Err(MigrateError::IncompleteRestore { done, missing: tally.missing() })
 }
 
 /// Writes what files hold into the node.
@@ -100,7 +96,7 @@ async fn bring_in(
     mut copier: Copier<Box<dyn Stream>>,
     files: Files,
     before: Before,
-) -> Result<Tally, String> {
+) -> Result<Tally, MigrateError> {
     copier.begin(before).await?;
     if before == Before::Emptied {
         read_through(&files).await?;
@@ -109,11 +105,11 @@ async fn bring_in(
         eprintln!("reading {}", path.display());
     }
     let copied = copy(&mut copier, files, |text| eprintln!("{text}")).await;
-    copied.map_err(|why| copier.tally.unfinished(&why))?;
+    copied.map_err(|error| MigrateError::from(error).with_progress(&copier.tally))?;
     Ok(copier.tally)
 }
 
-pub(super) fn before(args: &ImportArgs) -> Before {
+fn before(args: &ImportArgs) -> Before {
     match (args.empty_first, args.keep) {
         (true, _) => Before::Emptied,
         (_, true) => Before::Kept,
@@ -122,8 +118,8 @@ pub(super) fn before(args: &ImportArgs) -> Before {
 }
 
 /// What is left out counts as a failure, unless it was said that it does not.
-pub(super) fn judged(args: &ImportArgs, tally: &Tally, done: String) -> Result<String, String> {
-    let done = done + &tally.remarks();
+fn judged(args: &ImportArgs, tally: &Tally, done: String) -> Result<String, MigrateError> {
+    let done = done + &remarks(tally);
     if tally.is_whole() {
         return Ok(done);
     }
@@ -131,22 +127,11 @@ pub(super) fn judged(args: &ImportArgs, tally: &Tally, done: String) -> Result<S
     if args.skip_unsupported {
         return Ok(format!("{done}. Left out, because there is no such thing here: {missing}"));
     }
-    Err(format!(
-        "{done}. But this is missing, because there is no such thing here: {missing}. If you can do without, say --skip-unsupported"
-    ))
+    Err(MigrateError::IncompleteImport { done, missing })
 }
 
-pub(super) async fn connect(
-    args: &NodeArgs,
-    puts_off: bool,
-) -> Result<Copier<Box<dyn Stream>>, String> {
-    let place = address(&args.host, args.port);
-    let failed = |error: std::io::Error| {
-        let why = plain(&error);
-        format!(
-            "cannot reach the node that is to be written to, {place}: {why}. Nothing was changed"
-        )
-    };
+async fn connect(args: &NodeArgs, puts_off: bool) -> Result<Copier<Box<dyn Stream>>, MigrateError> {
+    let failed = |source| MigrateError::Connect { address: address(&args.host, args.port), source };
     let stream = TcpStream::connect((args.host.as_str(), args.port)).await.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
     let stream: Box<dyn Stream> = if args.tls.tls {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use steadfast_server::import::ImportError;
 use steadfast_server::import::feed::{Feed, Step, Stop};
 use steadfast_server::redis_format::{Input, RdbReader, ReadError, next_command};
 use steadfast_server::resp::encode_command;
@@ -96,10 +97,13 @@ impl Read for Link {
 }
 
 /// Why a conversation ended.
+#[derive(Debug, thiserror::Error)]
 enum Broken {
     /// The network, or the other end is gone: it may work again.
+    #[error("{0}")]
     Link(String),
     /// It will not.
+    #[error("{0}")]
     Refused(String),
 }
 
@@ -136,9 +140,8 @@ impl From<ReadError> for Broken {
 }
 
 impl Source {
-    fn broken(&self, why: &Broken) -> String {
-        let (Broken::Link(why) | Broken::Refused(why)) = why;
-        format!("cannot copy from {}: {why}", self.place.shown())
+    fn broken(&self, why: Broken) -> ImportError {
+        ImportError::Primary { address: self.place.shown(), source: why.into() }
     }
 
     fn connect(&self, progress: &Arc<Progress>) -> Result<Input<Link>, Broken> {
@@ -161,7 +164,7 @@ impl Source {
     pub(super) fn follow(&self, progress: &Arc<Progress>, feed: &mut Feed) -> Result<(), Stop> {
         let begun = self.begin(progress, feed);
         let (mut input, mut id) = begun.map_err(|stop| match stop {
-            Ok(broken) => Stop::Failed(self.broken(&broken)),
+            Ok(broken) => Stop::Failed(self.broken(broken)),
             Err(stop) => stop,
         })?;
         let mut done = input.at();
@@ -183,9 +186,9 @@ impl Source {
                 return Ok(());
             }
             if let Broken::Refused(_) = broken {
-                return Err(Stop::Failed(self.broken(&broken)));
+                return Err(Stop::Failed(self.broken(broken)));
             }
-            feed.push(Step::Note(format!("{}; trying to go on", self.broken(&broken))))?;
+            feed.push(Step::Note(format!("{}; trying to go on", self.broken(broken))))?;
             feed.flush()?;
             input = loop {
                 match self.resume(progress, &mut id, done) {
@@ -195,7 +198,7 @@ impl Source {
                     }
                     Err(Broken::Link(_)) => sleep(TRY_AGAIN),
                     Err(refused) => {
-                        return Err(Stop::Failed(self.broken(&refused)));
+                        return Err(Stop::Failed(self.broken(refused)));
                     }
                 }
             };

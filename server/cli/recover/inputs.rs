@@ -7,6 +7,7 @@ use steadfast_core::base::stamp::Stamp;
 use steadfast_replication::storage::Salvage;
 use steadfast_server::os::FileDisk;
 
+use super::RecoverError;
 use crate::replay;
 
 /// One input directory.
@@ -43,12 +44,12 @@ pub(super) struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
-    pub(super) fn open(dirs: &'a [PathBuf]) -> Result<Self, String> {
+    pub(super) fn open(dirs: &'a [PathBuf]) -> Result<Self, RecoverError> {
         let mut all = Vec::new();
         let mut seen = BTreeSet::new();
         for dir in dirs {
             if !seen.insert(dir.canonicalize().unwrap_or_else(|_| dir.clone())) {
-                return Err(format!("--dir {} is given twice.", dir.display()));
+                return Err(RecoverError::DuplicateInput(dir.clone()));
             }
             replay::check_import_finished(dir)?;
             all.push(Input { dir, log: replay::open(dir)? });
@@ -71,7 +72,7 @@ impl<'a> Inputs<'a> {
         let inputs = Self { all, source: source.unwrap_or(0) };
         if source.is_none() {
             inputs.print();
-            return Err("no snapshot or log entry can be recovered. Restore a backup.".to_owned());
+            return Err(RecoverError::NothingReadable);
         }
         Ok(inputs)
     }
@@ -167,18 +168,16 @@ fn has_majority(all: &[Input<'_>], input: &Input<'_>) -> bool {
     input.log.voters().is_majority(&reliable_nodes(all))
 }
 
-fn check_same_cluster(all: &[Input<'_>]) -> Result<(), String> {
+fn check_same_cluster(all: &[Input<'_>]) -> Result<(), RecoverError> {
     let cluster = |input: &Input<'_>| {
         let formation = input.log.meta().map(|meta| meta.formation.clone());
-        formation.filter(|formation| !formation.is_empty()).ok_or_else(|| {
-            let dir = input.dir.display();
-            format!("{dir} does not say which cluster it belongs to. Leave it out, or give it as the only --dir.")
-        })
+        formation
+            .filter(|formation| !formation.is_empty())
+            .ok_or_else(|| RecoverError::UnknownCluster(input.dir.into()))
     };
     for (one, other) in all.iter().zip(all.iter().skip(1)) {
         if cluster(one)? != cluster(other)? {
-            let (one, other) = (one.dir.display(), other.dir.display());
-            return Err(format!("{one} and {other} belong to different clusters."));
+            return Err(RecoverError::DifferentClusters(one.dir.into(), other.dir.into()));
         }
     }
     Ok(())

@@ -2,6 +2,7 @@
 //! them, and it writes nothing that may lack acknowledged writes unless `--accept-loss` is given. See docs/disaster-recovery.md.
 #![allow(clippy::print_stdout)] // a tool on the command line
 
+mod error;
 mod inputs;
 mod omitted;
 mod output;
@@ -14,6 +15,7 @@ use clap::Args;
 use steadfast_server::os::logging::date;
 use steadfast_server::os::{fill_entropy, set_up_allocator};
 
+use error::RecoverError;
 use inputs::Inputs;
 
 use crate::replay::{NoClients, Replayed, Skip, replay};
@@ -50,7 +52,7 @@ pub(crate) fn run(args: &RecoverArgs) -> ExitCode {
     }
 }
 
-fn recover(args: &RecoverArgs) -> Result<(), String> {
+fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     output::check(&args.output, &args.dirs)?;
     let inputs = Inputs::open(&args.dirs)?;
     inputs.print();
@@ -59,10 +61,10 @@ fn recover(args: &RecoverArgs) -> Result<(), String> {
     let to = args.to.unwrap_or(end);
     let skips: BTreeSet<Skip> = args.skips.iter().copied().collect();
     if to > end {
-        return Err(format!("--to {to} is after the last entry that can be recovered, {end}."));
+        return Err(RecoverError::AfterEnd { to, end });
     }
     if let Some(skip) = skips.last().filter(|skip| skip.index > to) {
-        return Err(format!("--skip {skip} is after the last entry to recover, {to}."));
+        return Err(RecoverError::SkipAfterEnd { skip: *skip, to });
     }
     println!("Recovering from {}, up to entry {to}.", source.dir.display());
 
@@ -73,7 +75,7 @@ fn recover(args: &RecoverArgs) -> Result<(), String> {
     }
     let Replayed { mut machine, skipped, refused_after_skip } = replay(&source.log, to, &skips)?;
     if machine.cluster_id() == 0 {
-        return Err(format!("the cluster had no state yet at entry {to}."));
+        return Err(RecoverError::NoState(to));
     }
     skipped.iter().for_each(|line| println!("Skipped: request {line}"));
     if !skipped.is_empty() {
@@ -90,7 +92,7 @@ fn recover(args: &RecoverArgs) -> Result<(), String> {
     }
     let (keys, time) = (machine.holdings().keys, date(machine.last_stamp().wall_ms() / 1000));
     println!("The state at entry {to}, written on {time}, has {keys} keys.");
-    confirm(&risks, args.accept_loss)?;
+    confirm(risks, args.accept_loss)?;
 
     machine.move_to_new_cluster(random_id()?, inputs.newest_stamp(), &mut NoClients);
     output::write(&args.output, random_id()?, &mut machine)?;
@@ -102,7 +104,7 @@ fn recover(args: &RecoverArgs) -> Result<(), String> {
 }
 
 /// Prints why acknowledged writes may be missing, and fails unless the operator has accepted that.
-fn confirm(risks: &[String], accept_loss: bool) -> Result<(), String> {
+fn confirm(risks: Vec<String>, accept_loss: bool) -> Result<(), RecoverError> {
     if risks.is_empty() {
         println!(
             "No acknowledged write is missing, unless a directory is a copy that was taken before its node stopped."
@@ -113,15 +115,12 @@ fn confirm(risks: &[String], accept_loss: bool) -> Result<(), String> {
     if accept_loss {
         return Ok(());
     }
-    Err(format!(
-        "acknowledged writes may be lost: {}. To recover anyway, repeat the command with --accept-loss.",
-        risks.join("; ")
-    ))
+    Err(RecoverError::LossNotAccepted(risks))
 }
 
 /// A random identity that is not 0.
-fn random_id() -> Result<u128, String> {
+fn random_id() -> Result<u128, RecoverError> {
     let mut bytes = [0; 16];
-    fill_entropy(&mut bytes).map_err(|error| format!("cannot draw a random id: {error}."))?;
+    fill_entropy(&mut bytes).map_err(RecoverError::Entropy)?;
     Ok(u128::from_le_bytes(bytes).max(1))
 }

@@ -5,12 +5,13 @@ use steadfast_replication::storage::Salvage;
 use steadfast_server::os::FileDisk;
 
 use crate::logged_requests::{RequestNumbers, summary};
+use crate::replay::ReplayError;
 
 /// Requests that are listed one by one. `steadfast inspect log` lists all of them.
 const LISTED_MAX: u64 = 100;
 
 /// Prints the entries after `to`, up to `reached`. Returns how many of their client requests could have been recovered.
-pub(super) fn print(log: &Salvage<FileDisk>, to: u64, reached: u64) -> Result<u64, String> {
+pub(super) fn print(log: &Salvage<FileDisk>, to: u64, reached: u64) -> Result<u64, ReplayError> {
     if reached <= to {
         return Ok(0);
     }
@@ -24,7 +25,7 @@ pub(super) fn print(log: &Salvage<FileDisk>, to: u64, reached: u64) -> Result<u6
     let (mut next, mut requests, mut recoverable) = (to + 1, 0, 0);
     let mut numbers = RequestNumbers::default();
     for entry in log.entries(to + 1..=reached) {
-        let entry = entry.map_err(|error| format!("{error}."))?;
+        let entry = entry.map_err(ReplayError::ReadEntry)?;
         print_unreadable(next, entry.index - 1);
         next = entry.index + 1;
         let decoded = entry::decode_entry(&entry.payload).ok().filter(|_| entry.kind == 0);

@@ -7,28 +7,30 @@ use steadfast_core::machine::StateMachine;
 use steadfast_replication::storage::{LogConfig, create};
 use steadfast_server::os::FileDisk;
 
+use super::RecoverError;
+use crate::replay::ReplayError;
+
 const CHUNK_BYTES: usize = 256 << 10;
 /// Names that an empty volume or an unused data directory may contain.
 const IGNORED: [&str; 2] = ["lost+found", "lock"];
 
 /// Refuses an output directory that has files in it, or that is inside an input directory.
-pub(super) fn check(output: &Path, inputs: &[PathBuf]) -> Result<(), String> {
-    let shown = output.display();
-    let unusable = |error: io::Error| format!("cannot use --output {shown}: {error}.");
+pub(super) fn check(output: &Path, inputs: &[PathBuf]) -> Result<(), RecoverError> {
+    let unusable = |source| RecoverError::OutputUnusable { output: output.into(), source };
     let absolute = std::path::absolute(output).map_err(unusable)?;
     let existing =
         absolute.ancestors().find_map(|path| path.canonicalize().ok()).unwrap_or_default();
     let contains = |input: &&PathBuf| input.canonicalize().is_ok_and(|it| existing.starts_with(it));
     if let Some(input) = inputs.iter().find(contains) {
-        let input = input.display();
-        return Err(format!(
-            "--output {shown} is inside --dir {input}. Choose a directory outside of it."
-        ));
+        return Err(RecoverError::OutputInsideInput {
+            output: output.into(),
+            input: input.clone(),
+        });
     }
     if files_in(output).map_err(unusable)?.is_empty() {
         Ok(())
     } else {
-        Err(format!("--output {shown} is not empty. Choose a new or empty directory."))
+        Err(RecoverError::OutputNotEmpty(output.into()))
     }
 }
 
@@ -47,10 +49,10 @@ pub(super) fn write(
     dir: &Path,
     storage_id: u128,
     machine: &mut StateMachine,
-) -> Result<(), String> {
-    let name = dir.to_str().ok_or_else(|| format!("{} is not valid UTF-8.", dir.display()))?;
+) -> Result<(), RecoverError> {
+    let name = dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let runtime = runtime.map_err(|error| format!("cannot start: {error}."))?;
+    let runtime = runtime.map_err(RecoverError::Runtime)?;
     let disk = FileDisk::open(name)?;
     check(dir, &[])?; // a node may have used the directory during the replay
     let index = machine.begin_snapshot();
@@ -59,7 +61,5 @@ pub(super) fn write(
         Ok(chunk)
     });
     let created = runtime.block_on(create(disk, LogConfig::default(), storage_id, index, state));
-    created.map_err(|error| {
-        format!("cannot write {name}, which is now incomplete. Empty it before you try again. The cause: {error}")
-    })
+    created.map_err(|source| RecoverError::Write { output: name.to_owned(), source })
 }

@@ -1,6 +1,7 @@
 //! `--rdb`, `--functions-rdb`, and `steadfast backup`: what a server holds, as an RDB file. The server is told that only that is wanted,
 //! saves its state, and sends it. The file has its name once all of it is there and on the disk.
 
+use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
@@ -117,11 +118,11 @@ pub(crate) fn backup(args: &BackupArgs) -> ExitCode {
 }
 
 /// Counts them, and holds the file against its checksum.
-fn keys_in(file: &Path) -> Result<u64, String> {
-    let mut input = Input::new(File::open(file).map_err(|why| why.to_string())?, 0);
-    let mut reader = RdbReader::new(&mut input).map_err(|why| why.to_string())?;
+fn keys_in(file: &Path) -> Result<u64, Box<dyn Error>> {
+    let mut input = Input::new(File::open(file)?, 0);
+    let mut reader = RdbReader::new(&mut input)?;
     let mut keys = 0;
-    while let Some(item) = reader.next_item().map_err(|why| why.to_string())? {
+    while let Some(item) = reader.next_item()? {
         keys += u64::from(matches!(item, Item::Key(_) | Item::Foreign { .. }));
     }
     Ok(keys)

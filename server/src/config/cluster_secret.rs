@@ -5,21 +5,22 @@ use std::fs;
 use steadfast_replication::secret::ClusterSecret;
 
 use super::Config;
+use super::error::ConfigError;
 
 /// The second variable holds the other value during a rotation.
 const VARIABLES: [&str; 2] = ["STEADFAST_CLUSTER_SECRET", "STEADFAST_CLUSTER_SECRET_OLD"];
 /// An impostor can test guesses offline against one recorded handshake, so a shorter secret gets a warning.
 const ADVISED_BYTES_MIN: usize = 16;
-const ADVICE: &str = "`openssl rand -hex 32` makes a good secret";
+pub(super) const ADVICE: &str = "`openssl rand -hex 32` makes a good secret";
 
 impl Config {
     /// Sets `cluster_secret` from the file, or else from the environment. Returns a note for the log if the secret is weak.
     pub(super) fn read_cluster_secret(
         &mut self,
         environment: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, ConfigError> {
         let path = &self.cluster_secret_file;
-        let (source, text) = if path.is_empty() {
+        let (origin, text) = if path.is_empty() {
             let values = VARIABLES.map(|name| environment(name).unwrap_or_default());
             if values.iter().all(String::is_empty) {
                 return Ok(None);
@@ -28,18 +29,13 @@ impl Config {
         } else {
             (format!("--cluster-secret-file {path}"), fs::read_to_string(path))
         };
-        let unusable = |why: &str| {
-            format!(
-                "cannot use the cluster secret in {source}: {why}. Nothing was changed. It must be one line of text, or two during a \
-                 rotation; {ADVICE}."
-            )
-        };
-        let text = text.map_err(|error| unusable(&error.to_string()))?;
+        let unusable = |source| ConfigError::ClusterSecret { origin: origin.clone(), source };
+        let text = text.map_err(|error| unusable(error.into()))?;
         self.cluster_secret =
-            ClusterSecret::parse(&text).map_err(|error| unusable(&error.to_string()))?;
+            ClusterSecret::parse(&text).map_err(|error| unusable(error.into()))?;
         let is_weak = text.lines().any(|line| (1..ADVISED_BYTES_MIN).contains(&line.trim().len()));
         Ok(is_weak.then(|| {
-            format!("the cluster secret in {source} is short enough to be guessed: {ADVICE}")
+            format!("the cluster secret in {origin} is short enough to be guessed: {ADVICE}")
         }))
     }
 }

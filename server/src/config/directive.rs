@@ -4,6 +4,7 @@
 use steadfast_core::base::glob;
 use steadfast_core::state::settings::Settings;
 
+use super::error::ValueError;
 use super::secret::Secret;
 use super::syntax::Form;
 use super::{Config, ignored, listeners, persistence, process, server, server_mode};
@@ -31,7 +32,7 @@ pub enum Effect {
     /// This node; CONFIG SET changes it.
     Live(Own),
     /// This node, for as long as it runs, line by line: there may be several, and CONFIG tells none of them.
-    Lines(fn(&mut Config, &[String]) -> Result<(), String>),
+    Lines(fn(&mut Config, &[String]) -> Result<(), ValueError>),
     /// All nodes: it is a part of the state (`core/src/state/settings.rs`).
     Shared,
     /// Nobody; it is this until another value is set, which is kept for whoever asks.
@@ -46,7 +47,7 @@ pub struct Own {
     /// As CONFIG GET tells it.
     pub show: fn(&Config) -> String,
     /// Takes a value in the form in which it is shown; says what is wrong otherwise.
-    pub set: fn(&mut Config, &str) -> Result<(), String>,
+    pub set: fn(&mut Config, &str) -> Result<(), ValueError>,
 }
 
 /// All of them.
@@ -104,7 +105,7 @@ impl Directive {
         &self,
         config: &mut Config,
         words: &[String],
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, ValueError> {
         let value = self.form.read(words)?;
         let (name, about) = (self.name, self.about);
         match self.effect {
@@ -114,7 +115,7 @@ impl Directive {
                 let mut settings = Settings::default();
                 let set = settings.set(name.as_bytes(), value.as_bytes());
                 if let Some(Err(error)) = set {
-                    return Err(String::from_utf8_lossy(error.text()).into_owned());
+                    return Err(ValueError::Replicated(error));
                 }
                 let shown = settings.all().find(|(own, _)| *own == name);
                 config.shared.extend(shown);
@@ -126,7 +127,7 @@ impl Directive {
                 return Ok((!is_default).then(|| format!("{name} {value} has no effect: {about}")));
             }
             Effect::Refused(_) if name == "replicaof" && value.eq_ignore_ascii_case("no one") => {}
-            Effect::Refused(allowed) if value != allowed => return Err(about.to_owned()),
+            Effect::Refused(allowed) if value != allowed => return Err(ValueError::Invalid(about)),
             Effect::Refused(_) => {}
         }
         Ok(None)
@@ -136,7 +137,7 @@ impl Directive {
     ///
     /// # Errors
     /// Redis's words for what is wrong.
-    pub(super) fn change(&self, config: &mut Config, value: &str) -> Result<(), String> {
+    pub(super) fn change(&self, config: &mut Config, value: &str) -> Result<(), ValueError> {
         let words = [value.to_owned()];
         let value = self.form.read(&words)?;
         match self.effect {
@@ -144,7 +145,7 @@ impl Directive {
             Effect::Idle(_) => drop(config.idle.insert(self.name, value.into())),
             Effect::Start(_) | Effect::Refused(_) | Effect::Shared | Effect::Lines(_) => {
                 if self.show(config).is_none_or(|own| own != value) {
-                    return Err("can't set immutable config".to_owned());
+                    return Err(ValueError::Immutable);
                 }
             }
         }
@@ -167,6 +168,18 @@ mod tests {
         for directive in all() {
             let name = directive.name;
             assert!(directive.about.len() > 10 && !directive.about.ends_with('.'), "{name}");
+            if let Form::OneOf(choices) = directive.form
+                && matches!(directive.effect, Effect::Start(_) | Effect::Live(_))
+            {
+                for choice in choices.iter().map(ToString::to_string) {
+                    let mut config = Config::default();
+                    assert_eq!(
+                        directive.start(&mut config, std::slice::from_ref(&choice)),
+                        Ok(None)
+                    );
+                    assert_eq!(directive.show(&config), Some(choice), "{name}");
+                }
+            }
             let mut config = Config::default();
             if let Some(value) = directive.show(&config) {
                 let words: Vec<String> = if directive.form.has_words() {

@@ -3,6 +3,7 @@
 use steadfast_core::base::quoting;
 
 use super::directive::{Directive, named};
+use super::error::ConfigError;
 use super::syntax::Form;
 
 /// A directive as somebody has written it.
@@ -20,7 +21,7 @@ pub(super) struct Line {
 ///
 /// # Errors
 /// A sentence that names the line whose quotes are not closed.
-pub(super) fn lines(path: &str, text: &str) -> Result<Vec<Line>, String> {
+pub(super) fn lines(path: &str, text: &str) -> Result<Vec<Line>, ConfigError> {
     let mut found = Vec::new();
     for (number, line) in text.lines().enumerate() {
         let place = format!("line {} of {path}", number + 1);
@@ -28,7 +29,8 @@ pub(super) fn lines(path: &str, text: &str) -> Result<Vec<Line>, String> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let words = split(line).map_err(|why| format!("{place}: {why}"))?;
+        let words =
+            split(line).map_err(|reason| ConfigError::Syntax { place: place.clone(), reason })?;
         if let Some((name, words)) = words.split_first() {
             found.push(Line { place, name: name.to_lowercase(), words: words.to_vec() });
         }
@@ -42,7 +44,7 @@ pub(super) fn lines(path: &str, text: &str) -> Result<Vec<Line>, String> {
 ///
 /// # Errors
 /// A sentence that names the argument that is wrong.
-pub(super) fn arguments(arguments: &[String]) -> Result<(Option<String>, Vec<Line>), String> {
+pub(super) fn arguments(arguments: &[String]) -> Result<(Option<String>, Vec<Line>), ConfigError> {
     let (file, rest) = match arguments.split_first() {
         Some((first, rest)) if !first.starts_with('-') => (Some(first.clone()), rest),
         _ => (None, arguments),
@@ -57,9 +59,7 @@ pub(super) fn arguments(arguments: &[String]) -> Result<(Option<String>, Vec<Lin
             reads_stdin = true;
         } else {
             let last = found.last_mut();
-            last.ok_or_else(|| format!("`{word}`: a setting begins with --"))?
-                .words
-                .push(word.clone());
+            last.ok_or_else(|| not_a_flag(format!("`{word}`")))?.words.push(word.clone());
         }
     }
     // A shell drops the empty value of `--save $RULES`.
@@ -73,6 +73,11 @@ pub(super) fn arguments(arguments: &[String]) -> Result<(Option<String>, Vec<Lin
     Ok((file, found))
 }
 
+/// The error for an argument that belongs to no flag.
+pub(super) const fn not_a_flag(place: String) -> ConfigError {
+    ConfigError::Syntax { place, reason: "a setting begins with --" }
+}
+
 /// Whether the next argument is this flag's value even if it begins with `--`, as a password may.
 fn needs_value(line: &Line) -> bool {
     let may_be_bare = |it: &Directive| it.form == Form::YesNo || it.name == "save";
@@ -80,7 +85,7 @@ fn needs_value(line: &Line) -> bool {
 }
 
 /// Parses one argument, without its leading `--`. Redis appends it to the file, so it may hold values, quotes and several lines.
-fn flag_lines(flag: &str) -> Result<Vec<Line>, String> {
+fn flag_lines(flag: &str) -> Result<Vec<Line>, ConfigError> {
     let end = flag.find(|c: char| c == '=' || c.is_ascii_whitespace());
     let (name, rest) = flag.split_at(end.unwrap_or(flag.len()));
     let place = format!("--{name}");
@@ -140,7 +145,7 @@ mod tests {
         assert_eq!(short, expected.map(|(name, words)| (name, words.to_owned())));
         assert_eq!(found[0].place, "line 3 of a.conf");
         for wrong in ["a \"b", "a 'b", "a \"b\"c", "a \"b\\"] {
-            let why = lines("a.conf", wrong).expect_err(wrong);
+            let why = lines("a.conf", wrong).expect_err(wrong).to_string();
             assert!(why.contains("line 1 of a.conf"), "{why}");
         }
     }

@@ -3,6 +3,7 @@
 use steadfast_replication::storage::Fsync;
 
 use super::Config;
+use super::error::ValueError;
 use super::server::name_of;
 
 const NAME: &str = "appendfsync";
@@ -17,10 +18,12 @@ pub(super) fn show(config: &Config) -> String {
 }
 
 /// Records a requested policy, unless the log is synced less often than it asks for.
-pub(super) fn request(config: &mut Config, text: &str) -> Result<(), String> {
+pub(super) fn request(config: &mut Config, text: &str) -> Result<(), ValueError> {
     let mut satisfied = POLICIES.iter().skip_while(|(_, policy)| *policy != config.appendfsync);
     if !satisfied.any(|(name, _)| *name == text) {
-        return Err("the log cannot be synced more often than at the start; restart the node with this value".to_owned());
+        return Err(ValueError::Invalid(
+            "the log cannot be synced more often than at the start; restart the node with this value",
+        ));
     }
     config.idle.insert(NAME, text.into());
     Ok(())

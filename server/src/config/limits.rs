@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::error::ValueError;
 use super::parse_memory;
 
 /// One class.
@@ -64,19 +65,23 @@ impl OutputLimits {
     ///
     /// # Errors
     /// Redis's words for what is wrong; nothing is changed then.
-    pub fn with(mut self, text: &str) -> Result<Self, &'static str> {
+    pub fn with(mut self, text: &str) -> Result<Self, ValueError> {
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
         let (classes, []) = words.as_chunks::<4>() else {
-            return Err("Wrong number of arguments in buffer limit configuration.");
+            return Err(ValueError::Invalid(
+                "Wrong number of arguments in buffer limit configuration.",
+            ));
         };
         for [class, hard, soft, seconds] in classes {
             let class = class.to_ascii_lowercase();
             if !["normal", "slave", "replica", "pubsub"].contains(&&*class) {
-                return Err("Invalid client class specified in buffer limit configuration.");
+                return Err(ValueError::Invalid(
+                    "Invalid client class specified in buffer limit configuration.",
+                ));
             }
-            let limit = parse(hard, soft, seconds).ok_or(
+            let limit = parse(hard, soft, seconds).ok_or(ValueError::Invalid(
                 "Error in hard, soft or soft_seconds setting in buffer limit configuration.",
-            )?;
+            ))?;
             match &*class {
                 "pubsub" => self.pubsub = limit,
                 "normal" => self.normal = limit,
@@ -116,14 +121,17 @@ impl ClientsLimit {
     ///
     /// # Errors
     /// Redis's words for what is wrong.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
+    pub fn parse(text: &str) -> Result<Self, ValueError> {
         let Some(percent) = text.strip_suffix('%') else {
-            let bytes = parse_memory(text).ok_or("argument must be a memory or percent value")?;
+            let bytes = parse_memory(text)
+                .ok_or(ValueError::Invalid("argument must be a memory or percent value"))?;
             return Ok(Self::Bytes(bytes));
         };
-        let percent = percent.parse().map_err(|_| "argument must be a memory or percent value")?;
+        let percent = percent
+            .parse()
+            .map_err(|_| ValueError::Invalid("argument must be a memory or percent value"))?;
         if percent > 100 {
-            return Err("percentage argument must be less or equal to 100");
+            return Err(ValueError::Invalid("percentage argument must be less or equal to 100"));
         }
         Ok(Self::Percent(percent))
     }
@@ -168,7 +176,7 @@ mod tests {
             ("pubsub 1 -1 0", "Error in hard"),
             ("pubsub 1 1 x", "Error in hard"),
         ] {
-            let error = limits.with(text).expect_err(text);
+            let error = limits.with(text).expect_err(text).to_string();
             assert!(error.contains(why), "{text}: {error}");
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Config;
 use super::directive::{Directive, Effect};
+use super::error::{ValidationError, ValueError};
 use super::server::{PORT, SECONDS, directive, own, put, put_seconds, put_yes_no, yes_no};
 use super::syntax::Form;
 
@@ -92,26 +93,21 @@ impl TlsSettings {
     ///
     /// # Errors
     /// A sentence that says what is missing.
-    pub fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), ValidationError> {
         if !self.is_used() {
             return Ok(());
         }
-        let by = if self.cluster { "--tls-cluster yes" } else { "--tls-port" };
         let trusts = self.cluster || self.auth_clients != AuthClients::No;
         let has_authority = !(self.authority.is_empty() && self.authorities.is_empty());
         if self.certificate.is_empty() || self.key.is_empty() || trusts && !has_authority {
-            let more = if trusts { ", and --tls-ca-cert-file or --tls-ca-cert-dir" } else { "" };
-            let way_out = if self.cluster || !trusts {
-                ""
-            } else {
-                ", by which clients' certificates are known (--tls-auth-clients no asks for none)"
-            };
-            return Err(format!("{by} needs --tls-cert-file and --tls-key-file{more}{way_out}"));
+            return Err(match (self.cluster, trusts) {
+                (true, _) => ValidationError::ClusterTlsFiles,
+                (false, true) => ValidationError::MutualTlsFiles,
+                (false, false) => ValidationError::TlsFiles,
+            });
         }
         if self.client_certificate.is_empty() != self.client_key.is_empty() {
-            return Err(
-                "--tls-client-cert-file and --tls-client-key-file need each other".to_owned()
-            );
+            return Err(ValidationError::TlsClientFiles);
         }
         Ok(())
     }
@@ -169,7 +165,8 @@ pub(super) const TABLE: &[Directive] = &[
         Effect::Start(own(
             |c| format!("{:o}", c.unixsocketperm),
             |c, text| {
-                c.unixsocketperm = u32::from_str_radix(text, 8).map_err(|_| String::new())?;
+                c.unixsocketperm =
+                    u32::from_str_radix(text, 8).expect("the form has checked the digits");
                 Ok(())
             },
         )),
@@ -188,7 +185,8 @@ pub(super) const TABLE: &[Directive] = &[
             |c| c.bind_source_addr.map(|address| address.to_string()).unwrap_or_default(),
             |c, text| {
                 let resolve = |host: &str| Some((host, 0).to_socket_addrs().ok()?.next()?.ip());
-                let wrong = "argument is neither an IP address nor a known host";
+                let wrong =
+                    ValueError::Invalid("argument is neither an IP address nor a known host");
                 c.bind_source_addr =
                     if text.is_empty() { None } else { Some(resolve(text).ok_or(wrong)?) };
                 Ok(())
@@ -298,17 +296,17 @@ pub(super) const TABLE: &[Directive] = &[
     ),
 ];
 
-fn set_protocols(config: &mut Config, text: &str) -> Result<(), String> {
+fn set_protocols(config: &mut Config, text: &str) -> Result<(), ValueError> {
     let known = |word: &str| PROTOCOLS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word));
     let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).map(known).collect();
     if words.contains(&None) {
         let text = "Invalid tls-protocols specified. Use a combination of 'TLSv1', 'TLSv1.1', 'TLSv1.2' and 'TLSv1.3'.";
-        return Err(text.to_owned());
+        return Err(ValueError::Invalid(text));
     }
     if !words.is_empty() && !words.iter().flatten().any(|(_, is_there)| *is_there) {
-        return Err(
-            "TLS before 1.2 is not safe, and is not there: allow TLSv1.2 or TLSv1.3".to_owned()
-        );
+        return Err(ValueError::Invalid(
+            "TLS before 1.2 is not safe, and is not there: allow TLSv1.2 or TLSv1.3",
+        ));
     }
     text.clone_into(&mut config.tls.protocols);
     Ok(())
@@ -333,7 +331,7 @@ mod tests {
     fn tls_needs_its_files() {
         let files = [("tls-port", "7"), ("tls-cert-file", "c"), ("tls-key-file", "k")];
         let refused = |config: &Config, word: &str| {
-            let text = config.validate().expect_err("it must be refused");
+            let text = config.validate().expect_err("it must be refused").to_string();
             assert!(text.contains(word), "{text}");
         };
         refused(&with(&files[..1]), "--tls-cert-file");

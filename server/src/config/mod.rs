@@ -1,8 +1,15 @@
-//! Settings of a node: a row of `directive.rs` each, by which files, the command line, CONFIG GET and SET go. Contradictions are found
-//! before anything starts, with one clear message.
+//! The settings of a node. Each setting is one [`Directive`] in a table, from which redis.conf, the command line, CONFIG GET and SET, and
+//! docs/configuration.md are derived. Contradictions are found before the node starts.
+//!
+//! The tables are in `server`, `listeners`, `persistence`, `process` and `server_mode`; `ignored` has the settings of Redis that have no
+//! effect here. `start` builds a [`Config`] from the lines that `sources` and `file` read, and `rewrite` is CONFIG REWRITE.
+//!
+//! Settings that change replies, and the ACL users, are replicated state. `start_values` decides which of a node's own values a start
+//! applies to that state (docs/decisions/2026-12-26-flags-and-files-win.md).
 
 mod cluster_secret;
 mod directive;
+mod error;
 mod file;
 mod fsync;
 mod ignored;
@@ -40,6 +47,7 @@ use steadfast_replication::types::PARCEL_BYTES_MAX;
 
 pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, all as directives};
+pub use error::{ConfigError, TlsError, ValidationError, ValueError};
 pub use listeners::{AuthClients, TlsSettings};
 pub use persistence::{Import, Persistence, SaveRule};
 pub use process::{LogFormat, LogLevel, LogSettings};
@@ -305,27 +313,21 @@ impl Config {
     ///
     /// # Errors
     /// A sentence that says what contradicts what.
-    pub fn validate(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), ValidationError> {
         if self.max_request > MAX_REQUEST_MAX {
-            return Err(format!(
-                "--max-request {} is more than this server can take on at once: it may be {MAX_REQUEST_MAX} bytes at the most",
-                self.max_request
-            ));
+            return Err(ValidationError::MaxRequest(self.max_request));
         }
         if !self.announce.is_empty() && parse_address(&self.announce).is_none() {
-            return Err(format!("--announce {} is not of the form host:port", self.announce));
+            return Err(ValidationError::Announce(self.announce.clone()));
         }
         for host in [&self.announced_parts.ip, &self.announced_parts.hostname] {
             if !may_be_host(host) {
-                return Err(format!("`{host}` is no host that clients could be told of"));
+                return Err(ValidationError::AnnouncedHost(host.clone()));
             }
         }
         self.validate_listeners()?;
         if self.members.is_empty() && self.join {
-            return Err(
-                "--join needs --cluster with this node in it: where do the others reach it?"
-                    .to_owned(),
-            );
+            return Err(ValidationError::JoinWithoutCluster);
         }
         if self.members.is_empty() {
             return Ok(());
@@ -334,57 +336,44 @@ impl Config {
         ids.sort_unstable();
         ids.dedup();
         if ids.len() != self.members.len() {
-            return Err("--cluster names a node id twice".to_owned());
+            return Err(ValidationError::DuplicateId);
         }
         let Some(own) = self.members.iter().find(|member| member.id == self.node_id) else {
-            return Err(format!(
-                "--node-id {} is not among the nodes {ids:?} of --cluster: each node must find its own address there",
-                self.node_id
-            ));
+            return Err(ValidationError::NotAMember { id: self.node_id, ids });
         };
         let mut addresses: Vec<(&str, u16)> =
             self.members.iter().map(|member| (member.host.as_str(), member.port)).collect();
         addresses.sort_unstable();
         addresses.dedup();
         if addresses.len() != self.members.len() {
-            return Err("--cluster names an address twice".to_owned());
+            return Err(ValidationError::DuplicateAddress);
         }
         if own.port == self.sentinel_port {
-            return Err(format!(
-                "--sentinel-port {} is also this node's peer port in --cluster: clients and peers need a port each",
-                own.port
-            ));
+            return Err(ValidationError::PeerPort { flags: "--sentinel-port", port: own.port });
         }
         if [self.port, self.tls.port].contains(&own.port) {
-            return Err(format!(
-                "--port or --tls-port {} is also this node's peer port in --cluster: clients and peers need a port each",
-                own.port
-            ));
+            return Err(ValidationError::PeerPort {
+                flags: "--port or --tls-port",
+                port: own.port,
+            });
         }
         if self.appendfsync != Fsync::Always {
-            return Err("--appendfsync everysec and no are for a node on its own: in a cluster an unsynced vote or \
-                        acknowledged entry that a power cut takes back makes two histories"
-                .to_owned());
+            return Err(ValidationError::FsyncInCluster);
         }
         Ok(())
     }
 
     /// Whether there is a port, or a file, for each way in.
-    fn validate_listeners(&self) -> Result<(), String> {
+    fn validate_listeners(&self) -> Result<(), ValidationError> {
         let (port, secure) = (self.port, self.tls.port);
         if port == 0 && secure == 0 && self.unixsocket.is_empty() {
-            let text = "Configured to not listen anywhere, exiting. Clients need --port, --tls-port or --unixsocket";
-            return Err(text.to_owned());
+            return Err(ValidationError::NoListener);
         }
         if secure > 0 && [port, self.sentinel_port].contains(&secure) {
-            return Err(format!(
-                "--tls-port {secure} is also --port or --sentinel-port: clients that speak TLS need one of their own"
-            ));
+            return Err(ValidationError::TlsPort(secure));
         }
         if self.sentinel_port == port && port != 0 {
-            return Err(format!(
-                "--sentinel-port {port} is also --port, where Sentinel clients are answered in any case: choose another, or leave it out"
-            ));
+            return Err(ValidationError::SentinelPort(port));
         }
         self.tls.validate()
     }
@@ -580,7 +569,7 @@ impl Config {
             self.persistence.clear_save_rules();
         }
         let changed = directive.change(self, &String::from_utf8_lossy(value));
-        changed.map_err(|why| settings::refusal(&name, &why))
+        changed.map_err(|why| settings::refusal(&name, &why.to_string()))
     }
 
     /// What all nodes are to share, if this one founds the cluster.
@@ -647,7 +636,7 @@ mod tests {
         let three = "1=a:1,2=b:1,3=c:1";
         assert_eq!(cluster(three).validate(), Ok(()));
         let refused = |config: Config, word: &str| {
-            let text = config.validate().expect_err("it must be refused");
+            let text = config.validate().expect_err("it must be refused").to_string();
             assert!(text.contains(word), "{text}");
         };
         refused(Config { node_id: 9, ..cluster(three) }, "9");
@@ -691,7 +680,7 @@ mod tests {
         assert!(Config::default().set(b"cluster-announce-ip", b"a b").is_err());
         for wrong in ["a", "a:", ":1", "a:x", "a:70000", "a b:1", "a:0"] {
             let told = Config { announce: wrong.to_owned(), ..Config::default() };
-            assert!(told.validate().is_err_and(|why| why.contains(wrong)), "{wrong}");
+            assert!(told.validate().is_err_and(|why| why.to_string().contains(wrong)), "{wrong}");
         }
     }
 

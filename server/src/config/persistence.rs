@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Config;
 use super::directive::{Directive, Effect, named};
+use super::error::ValueError;
 use super::server::{directive, own, yes_no};
 use super::syntax::Form;
 use crate::redis_format::{Names, is_reserved_name};
@@ -159,13 +160,13 @@ fn show_save_rules(config: &Config) -> String {
 }
 
 /// Adds rules, or removes all of them if `text` is empty.
-fn add_save_rules(config: &mut Config, text: &str) -> Result<(), String> {
-    const INVALID: &str = "Invalid save parameters";
+fn add_save_rules(config: &mut Config, text: &str) -> Result<(), ValueError> {
+    const INVALID: ValueError = ValueError::Invalid("Invalid save parameters");
     let numbers: Result<Vec<u64>, _> = text.split_whitespace().map(str::parse).collect();
     let numbers = numbers.map_err(|_| INVALID)?;
     let (pairs, rest) = numbers.as_chunks::<2>();
     if !rest.is_empty() || pairs.iter().any(|[seconds, _]| *seconds == 0) {
-        return Err(INVALID.to_owned());
+        return Err(INVALID);
     }
     let rules = config.persistence.save_rules.get_or_insert_default();
     if pairs.is_empty() {
@@ -177,37 +178,41 @@ fn add_save_rules(config: &mut Config, text: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn set_append_only(config: &mut Config, text: &str) -> Result<(), String> {
+fn set_append_only(config: &mut Config, text: &str) -> Result<(), ValueError> {
     if text == "yes" && config.persistence.is_off {
-        return Err("this node was started without persistence and can't begin a log while it runs. Run SAVE, then restart it with \
-                    --appendonly yes"
-            .to_owned());
+        return Err(ValueError::Invalid(
+            "this node was started without persistence and can't begin a log while it runs. Run SAVE, then restart it with \
+                    --appendonly yes",
+        ));
     }
     config.persistence.append_only = text == "yes";
     Ok(())
 }
 
-fn set_rdb_name(config: &mut Config, text: &str) -> Result<(), String> {
+fn set_rdb_name(config: &mut Config, text: &str) -> Result<(), ValueError> {
     if text.contains(['/', '\\', '\n']) {
-        return Err("dbfilename can't be a path, just a filename".to_owned());
+        return Err(ValueError::Invalid("dbfilename can't be a path, just a filename"));
     }
     if is_reserved_name(text) {
-        return Err("the node uses such names for its own files: choose another, such as dump.rdb"
-            .to_owned());
+        return Err(ValueError::Invalid(
+            "the node uses such names for its own files: choose another, such as dump.rdb",
+        ));
     }
     text.clone_into(&mut config.persistence.rdb_name);
     Ok(())
 }
 
-fn put_shutdown_options(field: &mut String, text: &str) -> Result<(), String> {
-    const OPTIONS: [&str; 5] = ["default", "save", "nosave", "now", "force"];
+fn put_shutdown_options(field: &mut String, text: &str) -> Result<(), ValueError> {
+    const OPTIONS: &[&str] = &["default", "save", "nosave", "now", "force"];
     let text = text.to_ascii_lowercase();
     let options: Vec<&str> = text.split_whitespace().collect();
     if options.is_empty() || !options.iter().all(|option| OPTIONS.contains(option)) {
-        return Err(format!("argument(s) must be one of the following: {}", OPTIONS.join(", ")));
+        return Err(ValueError::NotOneOf(OPTIONS));
     }
     if options.contains(&"save") && options.contains(&"nosave") {
-        return Err("shutdown options SAVE and NOSAVE can't be used simultaneously".to_owned());
+        return Err(ValueError::Invalid(
+            "shutdown options SAVE and NOSAVE can't be used simultaneously",
+        ));
     }
     *field = options.join(" ");
     Ok(())

@@ -1,7 +1,7 @@
 //! Settings of the process itself: what it logs and where to, and where it is watched.
 
 use super::directive::{Directive, Effect, Own};
-use super::server::{PORT, name_of, put, put_yes_no, yes_no};
+use super::server::{PORT, directive, name_of, put, put_named, put_yes_no, yes_no};
 use super::syntax::Form;
 
 /// What is logged: Redis's levels, each with all that stand below it here.
@@ -60,15 +60,6 @@ const LEVELS: &[(&str, LogLevel)] = &[
     ("nothing", LogLevel::Nothing),
 ];
 const FORMATS: &[(&str, LogFormat)] = &[("text", LogFormat::Text), ("json", LogFormat::Json)];
-
-const fn directive(
-    name: &'static str,
-    form: Form,
-    about: &'static str,
-    effect: Effect,
-) -> Directive {
-    Directive { name, others: &[], form, about, effect }
-}
 
 /// See the file's head.
 pub(super) const TABLE: &[Directive] = &[
@@ -136,8 +127,3 @@ pub(super) const TABLE: &[Directive] = &[
         }),
     ),
 ];
-
-fn put_named<T: Copy>(field: &mut T, all: &[(&str, T)], text: &str) -> Result<(), String> {
-    let known = all.iter().find(|(name, _)| *name == text);
-    known.map(|(_, value)| *field = *value).ok_or_else(String::new)
-}

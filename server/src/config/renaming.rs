@@ -4,6 +4,7 @@ use steadfast_core::entry::aliases::Renamed;
 use steadfast_core::spec::local_commands;
 
 use super::Config;
+use super::error::ValueError;
 
 /// Bytes of a name at the most.
 const NAME_BYTES_MAX: usize = 255;
@@ -12,21 +13,21 @@ const NAME_BYTES_MAX: usize = 255;
 ///
 /// # Errors
 /// Redis's words for a command that there is not, or is no longer, and for a name that another one has.
-pub(super) fn rename(config: &mut Config, words: &[String]) -> Result<(), String> {
-    let [name, new] = words else { return Err("wrong number of arguments".to_owned()) };
+pub(super) fn rename(config: &mut Config, words: &[String]) -> Result<(), ValueError> {
+    let [name, new] = words else { return Err(ValueError::ArgumentCount) };
     let is_there = |name: &str| {
         let real = Renamed(&config.renamed).real(name.as_bytes());
         let real = real.and_then(|real| std::str::from_utf8(real).ok());
         real.is_some_and(|real| !real.contains('|') && local_commands::is_known(real))
     };
     if !is_there(name) {
-        return Err("No such command in rename-command".to_owned());
+        return Err(ValueError::Invalid("No such command in rename-command"));
     }
     if !new.is_empty() && is_there(new) {
-        return Err("Target command name already exists".to_owned());
+        return Err(ValueError::Invalid("Target command name already exists"));
     }
     if new.len() > NAME_BYTES_MAX {
-        return Err("a command's name has 255 bytes at the most".to_owned());
+        return Err(ValueError::Invalid("a command's name has 255 bytes at the most"));
     }
     // What was renamed before goes by its last name.
     let real = Renamed(&config.renamed).real(name.as_bytes()).unwrap_or_default().to_vec();
@@ -55,14 +56,14 @@ mod tests {
         let (missing, taken) =
             ("No such command in rename-command", "Target command name already exists");
         assert_eq!(say("config", "b840"), Ok(1));
-        assert_eq!(say("CONFIG", "x"), Err(missing.to_owned()));
+        assert_eq!(say("CONFIG", "x"), Err(ValueError::Invalid(missing)));
         assert_eq!(say("B840", "settings"), Ok(1));
         assert_eq!(say("flushall", ""), Ok(2));
-        assert_eq!(say("flushall", "x"), Err(missing.to_owned()));
-        assert_eq!(say("get", "set"), Err(taken.to_owned()));
-        assert_eq!(say("get", "Settings"), Err(taken.to_owned()));
+        assert_eq!(say("flushall", "x"), Err(ValueError::Invalid(missing)));
+        assert_eq!(say("get", "set"), Err(ValueError::Invalid(taken)));
+        assert_eq!(say("get", "Settings"), Err(ValueError::Invalid(taken)));
         assert_eq!(say("get", "config"), Ok(3), "that name is free");
-        assert_eq!(say("config|get", "x"), Err(missing.to_owned()));
+        assert_eq!(say("config|get", "x"), Err(ValueError::Invalid(missing)));
         let renamed = Renamed(&config.renamed);
         assert_eq!(renamed.real(b"settings"), Some(&b"CONFIG"[..]));
         assert_eq!(renamed.real(b"config"), Some(&b"GET"[..]));

@@ -58,8 +58,10 @@ mod tests {
             [&["--requirepass", "hunter2", "x"][..], &["--tls-key-file-pass", "hunter2", "x"]]
         {
             let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
-            let refused =
-                Config::start(&words, &|_| None).map(|_| ()).expect_err("two words are none");
+            let refused = Config::start(&words, &|_| None)
+                .map(|_| ())
+                .expect_err("two words are none")
+                .to_string();
             assert!(refused.contains("wrong number") && !refused.contains("hunter2"), "{refused}");
         }
     }

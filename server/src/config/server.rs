@@ -4,6 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::directive::{Directive, Effect, Own};
+use super::error::ValueError;
 use super::limits::ClientsLimit;
 use super::listeners::FILE;
 use super::renaming::rename;
@@ -24,7 +25,7 @@ const IMPORTS: &[(&str, Import)] = &[
 
 pub(super) const fn own(
     show: fn(&Config) -> String,
-    set: fn(&mut Config, &str) -> Result<(), String>,
+    set: fn(&mut Config, &str) -> Result<(), ValueError>,
 ) -> Own {
     Own { show, set }
 }
@@ -217,7 +218,8 @@ pub(super) const TABLE: &[Directive] = &[
         Effect::Live(own(
             |c| c.request_timeout.as_millis().to_string(),
             |c, text| {
-                c.request_timeout = parse_duration(text).ok_or("argument is no duration")?;
+                c.request_timeout =
+                    parse_duration(text).ok_or(ValueError::Invalid("argument is no duration"))?;
                 Ok(())
             },
         )),
@@ -421,10 +423,7 @@ pub(super) const TABLE: &[Directive] = &[
          is told neither does not start",
         Effect::Start(own(
             |c| name_of(IMPORTS, c.import_redis).to_owned(),
-            |c, text| {
-                let known = IMPORTS.iter().find(|(name, _)| *name == text);
-                known.map(|(_, import)| c.import_redis = *import).ok_or_else(String::new)
-            },
+            |c, text| put_named(&mut c.import_redis, IMPORTS, text),
         )),
     ),
     directive(
@@ -566,19 +565,19 @@ pub(super) const TABLE: &[Directive] = &[
 ];
 
 /// Sets a field to a value whose form was looked at.
-pub(super) fn put<T: FromStr>(field: &mut T, text: &str) -> Result<(), String> {
-    *field = text.parse().map_err(|_| "argument is out of range")?;
+pub(super) fn put<T: FromStr>(field: &mut T, text: &str) -> Result<(), ValueError> {
+    *field = text.parse().map_err(|_| ValueError::Invalid("argument is out of range"))?;
     Ok(())
 }
 
-pub(super) fn put_seconds(field: &mut Duration, text: &str) -> Result<(), String> {
+pub(super) fn put_seconds(field: &mut Duration, text: &str) -> Result<(), ValueError> {
     let mut seconds = 0;
     put(&mut seconds, text)?;
     *field = Duration::from_secs(seconds);
     Ok(())
 }
 
-pub(super) fn put_yes_no(field: &mut bool, text: &str) -> Result<(), String> {
+pub(super) fn put_yes_no(field: &mut bool, text: &str) -> Result<(), ValueError> {
     *field = text == "yes";
     Ok(())
 }
@@ -587,21 +586,31 @@ pub(super) fn yes_no(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
 }
 
-fn put_host(field: &mut String, text: &str) -> Result<(), String> {
+fn put_host(field: &mut String, text: &str) -> Result<(), ValueError> {
     if !may_be_host(text) {
-        return Err("argument is no host".to_owned());
+        return Err(ValueError::Invalid("argument is no host"));
     }
     text.clone_into(field);
     Ok(())
 }
 
-fn set_password(config: &mut Config, text: &str) -> Result<(), String> {
+fn set_password(config: &mut Config, text: &str) -> Result<(), ValueError> {
     config.requirepass = text.into();
     Ok(())
 }
 
+/// Sets a field to the value that has this name.
+pub(super) fn put_named<T: Copy>(
+    field: &mut T,
+    all: &[(&str, T)],
+    text: &str,
+) -> Result<(), ValueError> {
+    *field = all.iter().find(|(name, _)| *name == text).expect("the form lists the same names").1;
+    Ok(())
+}
+
 pub(super) fn name_of<T: Copy + PartialEq>(all: &[(&'static str, T)], value: T) -> &'static str {
-    all.iter().find(|(_, own)| *own == value).map_or("", |(name, _)| name)
+    all.iter().find(|(_, own)| *own == value).expect("every value has a name").0
 }
 
 fn show_members(config: &Config) -> String {

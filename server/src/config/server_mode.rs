@@ -7,7 +7,8 @@ use steadfast_core::state::settings;
 
 use super::Config;
 use super::directive::{Directive, Effect};
-use super::server::{directive, name_of, own, put_yes_no, yes_no};
+use super::error::ValueError;
+use super::server::{directive, name_of, own, put_named, put_yes_no, yes_no};
 use super::syntax::Form;
 
 const ALLOWED: &[(&str, Allowed)] =
@@ -104,7 +105,7 @@ pub(super) const TABLE: &[Directive] = &[
         "which clients may run DEBUG; `local` means those on the loopback interface or the Unix socket",
         Effect::Start(own(
             |c| name_of(ALLOWED, c.mode.debug_command).to_owned(),
-            |c, text| put_allowed(&mut c.mode.debug_command, text),
+            |c, text| put_named(&mut c.mode.debug_command, ALLOWED, text),
         )),
     ),
     directive(
@@ -113,7 +114,7 @@ pub(super) const TABLE: &[Directive] = &[
         "which clients may name `dbfilename` and `dir` in CONFIG SET. `dir` can never change while the node runs",
         Effect::Start(own(
             |c| name_of(ALLOWED, c.mode.protected_configs).to_owned(),
-            |c, text| put_allowed(&mut c.mode.protected_configs, text),
+            |c, text| put_named(&mut c.mode.protected_configs, ALLOWED, text),
         )),
     ),
     directive(
@@ -148,17 +149,13 @@ pub(super) const TABLE: &[Directive] = &[
     ),
 ];
 
-fn put_allowed(field: &mut Allowed, text: &str) -> Result<(), String> {
-    let known = ALLOWED.iter().find(|(name, _)| *name == text);
-    known.map(|(_, allowed)| *field = *allowed).ok_or_else(String::new)
-}
-
-fn load_module(_: &mut Config, words: &[String]) -> Result<(), String> {
+fn load_module(_: &mut Config, words: &[String]) -> Result<(), ValueError> {
     let name = words.first().and_then(|path| Path::new(path).file_stem());
     if name.is_some_and(|name| name == "libredis_cell") {
         return Ok(());
     }
-    Err("modules cannot be loaded, because their code could give different results on each node. Remove this setting if no client uses \
-         the module"
-        .to_owned())
+    Err(ValueError::Invalid(
+        "modules cannot be loaded, because their code could give different results on each node. Remove this setting if no client uses \
+         the module",
+    ))
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use glob::{MatchOptions, Pattern};
 
 use super::directive::{Directive, Effect, named};
+use super::error::ConfigError;
 use super::file::{self, Line};
 
 /// The deepest nesting of `include`.
@@ -48,13 +49,13 @@ impl Collector {
     }
 
     /// Adds the directives of a file, of all files that match a wildcard pattern, or of standard input for `-`.
-    pub(super) fn read(&mut self, path: &str, depth: usize) -> Result<(), String> {
+    pub(super) fn read(&mut self, path: &str, depth: usize) -> Result<(), ConfigError> {
         if path == "-" {
             let text = if let Some(saved) = &mut self.saved_stdin {
                 std::mem::take(saved)
             } else {
                 let mut bytes = Vec::new();
-                io::stdin().read_to_end(&mut bytes).map_err(|error| unreadable(path, &error))?;
+                io::stdin().read_to_end(&mut bytes).map_err(|error| unreadable(path, error))?;
                 String::from_utf8_lossy(&bytes).into_owned()
             };
             self.stdin.push_str(&text);
@@ -63,18 +64,18 @@ impl Collector {
         let has_wildcard = path.contains(['*', '?', '[']);
         for path in if has_wildcard { self.expand(path) } else { vec![self.locate(path)] } {
             let name = path.to_string_lossy();
-            let bytes = fs::read(&path).map_err(|error| unreadable(&name, &error))?;
+            let bytes = fs::read(&path).map_err(|error| unreadable(&name, error))?;
             self.add(file::lines(&name, &String::from_utf8_lossy(&bytes))?, depth)?;
         }
         Ok(())
     }
 
     /// Adds directives, and reads the files that they include.
-    pub(super) fn add(&mut self, lines: Vec<Line>, depth: usize) -> Result<(), String> {
+    pub(super) fn add(&mut self, lines: Vec<Line>, depth: usize) -> Result<(), ConfigError> {
         for mut line in lines {
             match (&*line.name, &mut line.words[..]) {
                 ("include", _) if depth == INCLUDES_MAX => {
-                    return Err(format!("{}: files include each other without end", line.place));
+                    return Err(ConfigError::IncludeLoop(line.place));
                 }
                 ("include", paths) => {
                     paths.iter().try_for_each(|path| self.read(path, depth + 1))?;
@@ -161,6 +162,6 @@ fn matching(pattern: &str) -> Vec<PathBuf> {
     glob::glob_with(&pattern, options).into_iter().flatten().flatten().collect()
 }
 
-fn unreadable(path: &str, error: &io::Error) -> String {
-    format!("cannot read the settings in {path}: {error}")
+fn unreadable(path: &str, source: io::Error) -> ConfigError {
+    ConfigError::Unreadable { path: path.to_owned(), source }
 }

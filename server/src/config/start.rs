@@ -1,6 +1,7 @@
 //! From a command line, and the file that it may name, to a node's settings. What is said later holds.
 
 use super::directive::{is_secret, named};
+use super::error::{ConfigError, ValidationError};
 use super::file::{self, Line};
 use super::secret::Secret;
 use super::sources::{Collector, absolute};
@@ -29,7 +30,7 @@ impl Config {
     pub fn start(
         arguments: &[String],
         environment: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<Started, String> {
+    ) -> Result<Started, ConfigError> {
         Self::start_with_stdin(arguments, environment, None)
     }
 
@@ -38,7 +39,7 @@ impl Config {
         arguments: &[String],
         environment: &dyn Fn(&str) -> Option<String>,
         saved_stdin: Option<String>,
-    ) -> Result<Started, String> {
+    ) -> Result<Started, ConfigError> {
         let (file, given) = file::arguments(arguments)?;
         let is_password_flag = given.iter().any(|line| line.name == "requirepass");
         let defaults = of_environment(&environment(SETTINGS).unwrap_or_default())?;
@@ -55,10 +56,11 @@ impl Config {
         for line in &lines {
             let Line { place, name, words } = line;
             let directive = named(name).ok_or_else(|| unknown(place, name))?;
-            let note = directive.start(&mut config, words);
-            let words = before_secret(words).join(" ");
-            let words = directive.form.quote(&words);
-            notes.extend(note.map_err(|why| format!("{place} {words}: {why}"))?);
+            let note = directive.start(&mut config, words).map_err(|source| {
+                let value = directive.form.quote(&before_secret(words).join(" ")).to_owned();
+                ConfigError::Value { place: place.clone(), value, source }
+            });
+            notes.extend(note?);
         }
         config.dir = absolute(config.dir.as_ref()); // backup scripts read it with CONFIG GET
         notes.extend(config.adopt_appendfsync());
@@ -67,10 +69,10 @@ impl Config {
             config.tls.cluster |= !config.members.is_empty() && !has("tls-cluster");
         }
         if !config.members.is_empty() && !is_named {
-            return Err("--cluster needs --node-id: which of the nodes is this one?".to_owned());
+            return Err(ValidationError::ClusterWithoutNodeId.into());
         }
         if config.members.is_empty() && config.node_id != 1 {
-            return Err("--node-id needs --cluster: a node on its own is node 1".to_owned());
+            return Err(ValidationError::NodeIdWithoutCluster.into());
         }
         config.persistence.decide(!config.members.is_empty());
         notes.extend(config.read_cluster_secret(environment)?);
@@ -88,14 +90,12 @@ impl Config {
     }
 }
 
-fn unknown(place: &str, name: &str) -> String {
+fn unknown(place: &str, name: &str) -> ConfigError {
     if name == "sentinel" {
-        return format!(
-            "{place}: this server cannot run as a Sentinel, and needs none: every node answers Sentinel clients (docs/discovery.md)"
-        );
+        return ConfigError::Sentinel(place.to_owned());
     }
-    let name = leading_name(name); // the rest of `requirepass=x` is a secret
-    format!("{place}: there is no setting `{name}` (docs/configuration.md lists them)")
+    let name = leading_name(name).to_owned(); // the rest of `requirepass=x` is a secret
+    ConfigError::UnknownSetting { place: place.to_owned(), name }
 }
 
 /// The first characters of a word, as far as they can be the name of a setting.
@@ -113,11 +113,11 @@ fn before_secret(words: &[String]) -> &[String] {
 }
 
 /// What the environment says, as flags: the image has what differs in a container there.
-fn of_environment(text: &str) -> Result<Vec<Line>, String> {
+fn of_environment(text: &str) -> Result<Vec<Line>, ConfigError> {
     let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
     let found = match file::arguments(&words)? {
         (None, found) => found,
-        (Some(word), _) => return Err(format!("{SETTINGS}: `{word}`: a setting begins with --")),
+        (Some(word), _) => return Err(file::not_a_flag(format!("{SETTINGS}: `{word}`"))),
     };
     let named = |line: Line| Line { place: format!("{SETTINGS}: {}", line.place), ..line };
     Ok(found.into_iter().map(named).collect())
@@ -129,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    fn start(line: &str) -> Result<Started, String> {
+    fn start(line: &str) -> Result<Started, ConfigError> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         Config::start(&words, &|name| (name == "REDIS_PASSWORD").then(|| "secret".to_owned()))
     }
@@ -137,11 +137,10 @@ mod tests {
     /// A password of the environment counts where nothing else is said; an empty one is none.
     #[test]
     fn passwords_come_from_the_environment() {
-        let password =
-            |line: &str| start(line).map(|started| started.config.requirepass.reveal().to_owned());
-        assert_eq!(password("--port 1"), Ok("secret".to_owned()));
-        assert_eq!(password("--requirepass other"), Ok("other".to_owned()));
-        assert_eq!(password("--requirepass "), Ok(String::new()));
+        let password = |line: &str| start(line).expect(line).config.requirepass.reveal().to_owned();
+        assert_eq!(password("--port 1"), "secret");
+        assert_eq!(password("--requirepass other"), "other");
+        assert_eq!(password("--requirepass "), "");
     }
 
     /// Flags of the environment give way to those of the command line, and are named where they are wrong.
@@ -162,7 +161,7 @@ mod tests {
             ("--port x", "STEADFAST_SETTINGS: --port x: argument couldn't be parsed"),
             ("redis.conf", "STEADFAST_SETTINGS: `redis.conf`: a setting begins with --"),
         ] {
-            let said = start(flags, &[]).expect_err(flags);
+            let said = start(flags, &[]).expect_err(flags).to_string();
             assert!(said.contains(why), "{said}");
         }
     }
@@ -191,7 +190,7 @@ mod tests {
             ("--cluster 1=a:1", "--cluster needs --node-id"),
             ("/nowhere/redis.conf", "cannot read the settings in /nowhere/redis.conf"),
         ] {
-            let said = start(line).expect_err(line);
+            let said = start(line).expect_err(line).to_string();
             assert!(said.contains(why), "{line}: {said}");
         }
     }
@@ -212,6 +211,6 @@ mod tests {
         fs::remove_dir_all(&folder).expect("it is there");
         let config = started.expect("it starts");
         assert_eq!((config.port, config.maxclients), (7001, 8));
-        assert!(again.expect_err("it has no end").contains("include each other"));
+        assert!(again.expect_err("it has no end").to_string().contains("include each other"));
     }
 }

@@ -8,6 +8,7 @@ use steadfast_core::base::number::parse_int;
 use steadfast_core::state::settings::Settings;
 
 use super::Config;
+use super::error::ConfigError;
 use super::secret::Secret;
 
 /// The line of a start record that names the incarnation that wrote it.
@@ -267,7 +268,7 @@ impl Config {
     ///
     /// # Errors
     /// A start would fail with this message.
-    pub(crate) fn read_stated_again(&mut self) -> Result<Stated, String> {
+    pub(crate) fn read_stated_again(&mut self) -> Result<Stated, ConfigError> {
         let mut next = self.clone();
         if self.file.is_some() {
             let arguments = self.sources.arguments.iter().map(|word| word.reveal().to_owned());

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::error::ValueError;
+
 /// As CONFIG tells them.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Watching {
@@ -48,13 +50,16 @@ impl Watching {
     }
 
     /// Takes numbers with blanks between them.
-    pub(super) fn set_percentiles(&mut self, text: &str) -> Result<(), String> {
-        const NAME: &str = "latency-tracking-info-percentiles";
+    pub(super) fn set_percentiles(&mut self, text: &str) -> Result<(), ValueError> {
         let numbers = text.split_ascii_whitespace().map(str::parse::<f64>);
         let numbers: Result<Vec<f64>, _> = numbers.collect();
-        let numbers = numbers.map_err(|_| format!("Invalid {NAME} parameters"))?;
+        let numbers = numbers.map_err(|_| {
+            ValueError::Invalid("Invalid latency-tracking-info-percentiles parameters")
+        })?;
         if !numbers.iter().all(|number| (0.0..=100.0).contains(number)) {
-            return Err(format!("{NAME} parameters should sit between [0.0,100.0]"));
+            return Err(ValueError::Invalid(
+                "latency-tracking-info-percentiles parameters should sit between [0.0,100.0]",
+            ));
         }
         self.percentiles = numbers;
         Ok(())
@@ -72,9 +77,19 @@ mod tests {
         assert_eq!(watching.show_percentiles(), "50 99 99.9");
         assert_eq!(watching.set_percentiles("0 99.99 100"), Ok(()));
         assert_eq!(watching.show_percentiles(), "0 99.99 100");
-        assert!(watching.set_percentiles("101").is_err_and(|why| why.contains("sit between")));
-        assert!(watching.set_percentiles("nan").is_err_and(|why| why.contains("sit between")));
-        assert!(watching.set_percentiles("x").is_err_and(|why| why.contains("Invalid")));
+        assert!(
+            watching
+                .set_percentiles("101")
+                .is_err_and(|why| why.to_string().contains("sit between"))
+        );
+        assert!(
+            watching
+                .set_percentiles("nan")
+                .is_err_and(|why| why.to_string().contains("sit between"))
+        );
+        assert!(
+            watching.set_percentiles("x").is_err_and(|why| why.to_string().contains("Invalid"))
+        );
         assert_eq!(watching.set_percentiles(""), Ok(()));
         assert_eq!(watching.show_percentiles(), "");
     }

@@ -1,5 +1,6 @@
 //! What may stand behind the name of a directive, refused in Redis's words.
 
+use super::error::ValueError;
 use super::value::parse_memory;
 
 /// See the file's head.
@@ -30,36 +31,41 @@ impl Form {
     ///
     /// # Errors
     /// Redis's words for what is wrong.
-    pub fn read(self, words: &[String]) -> Result<String, String> {
+    pub fn read(self, words: &[String]) -> Result<String, ValueError> {
         if self.has_words() {
             return Ok(words.join(" "));
         }
         if let (Self::YesNo, []) = (self, words) {
             return Ok("yes".to_owned()); // a switch that is named alone
         }
-        let [word] = words else { return Err("wrong number of arguments".to_owned()) };
+        let [word] = words else { return Err(ValueError::ArgumentCount) };
         match self {
             Self::YesNo => one_of(word, &["yes", "no"])
-                .ok_or_else(|| "argument must be 'yes' or 'no'".to_owned()),
-            Self::OneOf(all) => one_of(word, all).ok_or_else(|| {
-                format!("argument(s) must be one of the following: {}", all.join(", "))
-            }),
+                .ok_or(ValueError::Invalid("argument must be 'yes' or 'no'")),
+            Self::OneOf(all) => one_of(word, all).ok_or(ValueError::NotOneOf(all)),
             Self::Number(least, most) => {
                 let number: Result<i64, _> = word.parse();
-                let number = number.map_err(|_| "argument couldn't be parsed into an integer")?;
+                let number = number.map_err(|_| {
+                    ValueError::Invalid("argument couldn't be parsed into an integer")
+                })?;
                 within(number, least, most)
             }
             Self::Octal(most) => {
                 let number = u32::from_str_radix(word, 8);
-                let number =
-                    number.map_err(|_| "argument couldn't be parsed as an octal number")?;
+                let number = number.map_err(|_| {
+                    ValueError::Invalid("argument couldn't be parsed as an octal number")
+                })?;
                 if number > most {
-                    return Err(format!("argument must be between 0 and {most:o} inclusive"));
+                    return Err(ValueError::OutOfRange {
+                        min: "0".to_owned(),
+                        max: format!("{most:o}"),
+                    });
                 }
                 Ok(format!("{number:o}"))
             }
             Self::Memory(least, most) => {
-                let bytes = parse_memory(word).ok_or("argument must be a memory value")?;
+                let bytes = parse_memory(word)
+                    .ok_or(ValueError::Invalid("argument must be a memory value"))?;
                 within(bytes, least, most)
             }
             Self::Word(_) | Self::Secret(_) | Self::Words(_) | Self::SecretWords(_) => {
@@ -106,11 +112,11 @@ fn within<T: Copy + PartialOrd + std::fmt::Display>(
     number: T,
     least: T,
     most: T,
-) -> Result<String, String> {
+) -> Result<String, ValueError> {
     if (least..=most).contains(&number) {
         Ok(number.to_string())
     } else {
-        Err(format!("argument must be between {least} and {most} inclusive"))
+        Err(ValueError::OutOfRange { min: least.to_string(), max: most.to_string() })
     }
 }
 
@@ -123,7 +129,7 @@ mod tests {
     fn values_are_read() {
         let read = |form: Form, text: &str| {
             let words: Vec<String> = text.split(' ').map(str::to_owned).collect();
-            form.read(&words)
+            form.read(&words).map_err(|error| error.to_string())
         };
         let policy = Form::OneOf(&["noeviction", "allkeys-lru"]);
         for (form, text, value) in [

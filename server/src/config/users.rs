@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use steadfast_core::acl::{DEFAULT, KEEP_PASSWORDS, Part, RuleError, Users, hash_of_password};
 
 use super::Config;
+use super::error::{AclFileError, ConfigError, ValidationError, ValueError};
 use super::secret::Secret;
 use super::start_values::DefaultDefinition;
 use crate::private_files::create_replacement;
@@ -19,11 +20,6 @@ pub type UserLine = (String, Vec<String>);
 /// what it has read.
 pub(crate) const UNKNOWN_PASSWORD: &str = "(redacted)";
 
-const BOTH: &str = "Configuring Redis with users defined in redis.conf and at the same setting an ACL file path is invalid. This setup is \
-                    very likely to lead to configuration errors and security holes, please define either an ACL file or declare users \
-                    directly in your redis.conf, but not both.";
-const TOO_MANY: &str = "the users take more than 16 MiB";
-
 impl Config {
     /// Where the ACL file is, if there is one: beside the data, unless its path says otherwise, as in Redis.
     pub fn acl_path(&self) -> Option<PathBuf> {
@@ -34,32 +30,28 @@ impl Config {
     ///
     /// # Errors
     /// Why there are none to go by.
-    pub(super) fn read_users(&mut self) -> Result<(), String> {
+    pub(super) fn read_users(&mut self) -> Result<(), ConfigError> {
         let (users, defines_default) = if let Some(path) = self.acl_path() {
             if !self.user_lines.is_empty() {
-                return Err(BOTH.to_owned());
+                return Err(ValidationError::UsersAndAclFile.into());
             }
-            let users = read(&path, self.hears_all_by_default);
-            let aborted = |why| format!("Aborting Redis startup because of ACL errors: {why}");
-            users.map_err(aborted)?
+            read(&path, self.hears_all_by_default)?
         } else {
             let mut users = Users::default();
             for (name, rules) in &self.user_lines {
                 let rules: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
-                let rules = joined(&rules).map_err(|_| {
-                    format!("Error in user declaration '{name}': Unmatched parenthesis")
-                })?;
+                let rules =
+                    joined(&rules).map_err(|_| ConfigError::UnclosedSelector(name.clone()))?;
                 let defined = users.define(name.as_bytes(), &rules, self.hears_all_by_default);
                 defined.map_err(|(at, why)| {
                     let rule = told(rules.get(at).map_or(&[], Vec::as_slice));
-                    let why = why.text();
-                    format!("Error loading ACL rule '{rule}' for the user named '{name}': {why}")
+                    ConfigError::UserRule { user: name.clone(), rule, reason: why.text() }
                 })?;
             }
             (users, self.user_lines.iter().any(|(name, _)| name.as_bytes() == DEFAULT))
         };
         if !users.fit() {
-            return Err(TOO_MANY.to_owned());
+            return Err(ConfigError::UsersTooLarge);
         }
         self.sources.default_user =
             match (defines_default, users.default_user().needs_no_password()) {
@@ -123,14 +115,13 @@ fn with_password(users: Users, password: &Secret) -> Users {
 ///
 /// # Errors
 /// It can't be one.
-pub(super) fn user_line(before: &[UserLine], words: &[String]) -> Result<UserLine, String> {
-    let (name, rules) = words.split_first().ok_or("wrong number of arguments")?;
+pub(super) fn user_line(before: &[UserLine], words: &[String]) -> Result<UserLine, ValueError> {
+    let (name, rules) = words.split_first().ok_or(ValueError::ArgumentCount)?;
     if before.iter().any(|(known, _)| known == name) {
-        let why = "Duplicate user found. A user can only be defined once in config files";
-        return Err(format!("Error in user declaration '{name}': {why}"));
+        return Err(ValueError::DuplicateUser(name.clone()));
     }
     if !Users::is_name(name.as_bytes()) {
-        return Err("Spaces not allowed in ACL usernames".to_owned());
+        return Err(ValueError::Invalid("Spaces not allowed in ACL usernames"));
     }
     Ok((name.clone(), rules.to_vec()))
 }
@@ -177,13 +168,10 @@ pub(crate) fn joined(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
 ///
 /// # Errors
 /// All that is wrong with it, in one line.
-pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), String> {
+pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), AclFileError> {
     let shown = path.display();
-    let text = fs::read(path).map_err(|error| {
-        let why = error.to_string();
-        let why = why.split(" (os error").next().unwrap_or_default();
-        format!("Error loading ACLs, opening file '{shown}': {why}")
-    })?;
+    let text =
+        fs::read(path).map_err(|source| AclFileError::Unreadable { path: path.into(), source })?;
     let (mut users, mut errors, mut seen) = (Users::default(), Vec::new(), Vec::new());
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let at = format!("{shown}:{}", number + 1);
@@ -232,10 +220,7 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Str
     if errors.is_empty() {
         return Ok((users, seen.contains(&DEFAULT)));
     }
-    let end =
-        "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
-    errors.push(end.to_owned());
-    Err(errors.concat())
+    Err(AclFileError::Lines(errors))
 }
 
 /// Writes an ACL file: whole, or not at all.
@@ -262,7 +247,7 @@ pub(crate) fn write(path: &Path, lines: &[Vec<u8>]) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn file(text: &str, check: impl FnOnce(&Path, Result<Users, String>)) {
+    fn file(text: &str, check: impl FnOnce(&Path, Result<Users, AclFileError>)) {
         let name = format!("steadfast-acl-{}-{:p}", std::process::id(), text);
         let path = std::env::temp_dir().join(name);
         fs::write(&path, text).expect("there is room");
@@ -283,8 +268,8 @@ mod tests {
                 .collect();
             write(path, &lines).expect("there is room");
             assert_eq!(
-                read(path, true),
-                Ok((users, true)),
+                read(path, true).expect("it is sound"),
+                (users, true),
                 "what is said again is no default's business"
             );
         });
@@ -296,7 +281,7 @@ mod tests {
         let text =
             "user a +nope\nuser b >secret <other\nusers c\nuser b on\nuser d (+get\nuser e on";
         file(text, |path, users| {
-            let (why, path) = (users.expect_err("it is wrong"), path.display());
+            let (why, path) = (users.expect_err("it is wrong").to_string(), path.display());
             for said in [
                 format!("{path}:1: Error in applying operation '+nope': Unknown command or category name in ACL. "),
                 format!("{path}:2: The password you are trying to remove from the user does not exist. "),
@@ -312,6 +297,6 @@ mod tests {
         let missing = read(Path::new("/nowhere/users.acl"), false);
         let why =
             "Error loading ACLs, opening file '/nowhere/users.acl': No such file or directory";
-        assert_eq!(missing, Err(why.to_owned()));
+        assert_eq!(missing.expect_err("it is missing").to_string(), why);
     }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use steadfast_replication::membership::{HOST_BYTES_MAX, Member};
 
+use super::error::ValueError;
+
 /// An amount of memory as Redis writes it: `256mb`.
 pub fn parse_memory(text: &str) -> Option<u64> {
     steadfast_core::base::number::parse_memory(text.as_bytes())
@@ -88,7 +90,7 @@ pub(super) fn may_be_host(text: &str) -> bool {
 ///
 /// # Errors
 /// A sentence that quotes the entry that is wrong.
-pub fn parse_cluster(text: &str) -> Result<Vec<Member>, String> {
+pub fn parse_cluster(text: &str) -> Result<Vec<Member>, ValueError> {
     let member = |entry: &str| {
         let (id, address) = entry.split_once('=')?;
         let (host, port) = parse_address(address)?;
@@ -97,13 +99,5 @@ pub fn parse_cluster(text: &str) -> Result<Vec<Member>, String> {
         Some(Member { id, host, port })
     };
     let entries = text.split(',').map(str::trim);
-    entries
-        .map(|entry| {
-            member(entry).ok_or_else(|| {
-                format!(
-                    "`{entry}` is not of the form id=host:port, with an id from 1 to 4294967295"
-                )
-            })
-        })
-        .collect()
+    entries.map(|entry| member(entry).ok_or_else(|| ValueError::Member(entry.to_owned()))).collect()
 }

@@ -1,7 +1,5 @@
-//! The HTTP port: metrics and health checks.
-//!
-//! The port for figures and health, by HTTP: `/metrics`, `/healthz` and `/readyz`. It has a thread of its own, and tells nothing that is
-//! secret: no keys, no values, no addresses, no settings but limits.
+//! The HTTP port: `/metrics`, `/healthz` and `/readyz`. It runs on a thread of its own, so that it answers during a long script. It needs
+//! no password, so it reveals no keys, values or addresses, and no settings except limits.
 
 pub mod metrics;
 
@@ -29,6 +27,7 @@ use metrics::exposition::{Families, Format};
 use metrics::{Question, Report};
 
 use crate::config::Config;
+use crate::errors::RunError;
 use crate::event_loop::listeners::bind;
 use crate::os::{SystemClock, TokioNet};
 
@@ -45,18 +44,27 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
+/// Why the HTTP port cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The port cannot be bound.
+    #[error(transparent)]
+    Bind(#[from] RunError),
+    /// Its thread cannot be started.
+    #[error("cannot start the port for figures: {0}")]
+    Thread(#[from] std::io::Error),
+}
+
 /// Listens, if the settings name a port, and answers from now on. What comes back has to be answered by the node's event loop.
 ///
 /// # Errors
 /// A sentence: the port can't be had.
-pub fn open(config: &Config) -> Result<Option<mpsc::Receiver<Question>>, String> {
+pub fn open(config: &Config) -> Result<Option<mpsc::Receiver<Question>>, HttpError> {
     let port = config.metrics_port;
     if port == 0 {
         return Ok(None);
     }
-    let cannot = |error| format!("cannot start the port for figures: {error}");
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let net = TokioNet;
     let listeners = bind(
         config.metrics_hosts(),
@@ -64,11 +72,11 @@ pub fn open(config: &Config) -> Result<Option<mpsc::Receiver<Question>>, String>
         "--metrics-port or --metrics-bind",
         async |host: &str| net.bind(host, port).await,
     );
-    let listeners = runtime.block_on(listeners).map_err(|error| error.to_string())?;
+    let listeners = runtime.block_on(listeners)?;
     let (ask, questions) = mpsc::channel(CONNECTIONS_MAX);
     let run = move || LocalSet::new().block_on(&runtime, serve(listeners, ask));
     let thread = std::thread::Builder::new().name("steadfast-http".to_owned());
-    thread.spawn(run).map_err(cannot)?;
+    thread.spawn(run)?;
     Ok(Some(questions))
 }
 

@@ -7,10 +7,13 @@ use std::path::{Path, PathBuf};
 
 use steadfast_replication::storage::Origin;
 
+use super::FirstStartError;
 use super::first_start::{is_one_of_several, own_files};
 use crate::config::{Config, Import};
 use crate::os::logging::date;
-use crate::redis_format::{FileStatus, Files, KnownFiles, Names, is_from_save, written_at};
+use crate::redis_format::{
+    FileStatus, Files, FilesError, KnownFiles, Names, is_from_save, written_at,
+};
 
 /// The files that are to replace this node's data, if the operator has asked for that. Otherwise records the present files as known.
 ///
@@ -20,7 +23,7 @@ pub(super) fn replacement(
     config: &Config,
     origin: Origin,
     known: &mut KnownFiles,
-) -> Result<Option<Files>, String> {
+) -> Result<Option<Files>, FirstStartError> {
     let names = config.file_names();
     let rdb = Some(known.dir().join(&names.rdb)).filter(|path| path.is_file());
     let status = known.rdb_status(&names.rdb);
@@ -33,7 +36,7 @@ pub(super) fn replacement(
     let conflict =
         foreign.map(|path| foreign_rdb(path)).or_else(|| newer_append_only(config, known));
     if config.import_redis == Import::Newer && !is_one_of_several(config) && conflict.is_some() {
-        return not_imported(&names, known);
+        return Ok(not_imported(&names, known)?);
     }
     match (&conflict, &rdb) {
         (Some(conflict), _) if config.import_redis == Import::No => {
@@ -82,7 +85,7 @@ fn newer_append_only(config: &Config, known: &KnownFiles) -> Option<String> {
     })
 }
 
-fn refusal(config: &Config, conflict: &str) -> String {
+fn refusal(config: &Config, conflict: &str) -> FirstStartError {
     let advice = if is_one_of_several(config) {
         "A member of a cluster can't load the file by itself. Move the file out of the directory and start the node. To bring the file's \
          data into the cluster, then run `steadfast restore FILE --empty-first --host NODE`. Or start once with --import-redis no to leave \
@@ -91,7 +94,7 @@ fn refusal(config: &Config, conflict: &str) -> String {
         "Say once which data count: with --import-redis newer the file's data replace this node's, which are deleted; with --import-redis \
          no this node goes on with its own"
     };
-    format!("this node does not start, because {conflict}. Nothing was changed. {advice}")
+    FirstStartError::Conflict { conflict: conflict.to_owned(), advice }
 }
 
 fn not_loaded(path: &Path) -> String {
@@ -103,7 +106,7 @@ fn not_loaded(path: &Path) -> String {
 }
 
 /// The files to import: the RDB file or the append-only file, whichever this node has not imported yet, or else the newer one.
-pub(super) fn not_imported(names: &Names, known: &KnownFiles) -> Result<Option<Files>, String> {
+pub(super) fn not_imported(names: &Names, known: &KnownFiles) -> Result<Option<Files>, FilesError> {
     let rdb = known.dir().join(&names.rdb);
     let is_imported =
         matches!(known.rdb_status(&names.rdb), Some(FileStatus::Saved | FileStatus::Imported));

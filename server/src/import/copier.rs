@@ -9,6 +9,7 @@ use steadfast_core::state::settings::DATABASES_MAX;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
+use super::ImportError;
 use super::expiry::{PAYLOAD_BYTES_MAX, PUT_OFF_MS, put_off, put_off_in};
 use super::feed::Step;
 use super::metadata::Shared;
@@ -24,7 +25,6 @@ const NO_PASSWORD: &str = "without any password configured";
 const NO_PERSISTENCE: &str = "appendonly is disabled";
 /// Keys that are asked for at once when deadlines are put back.
 const KEYS_AT_ONCE: &[u8] = b"1000";
-const UNTOLD: &str = "the node that is written to does not tell its keys";
 
 /// What becomes of what a node holds before anything is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,25 +85,24 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         }
     }
 
-    async fn ask(&mut self, words: &[&[u8]]) -> Result<Reply<'static>, String> {
+    async fn ask(&mut self, words: &[&[u8]]) -> Result<Reply<'static>, ImportError> {
         let mut replies = self.target.ask(&[words.to_vec()], &mut self.tally).await?;
-        replies.pop().ok_or_else(|| "the node gave no answer".to_owned())
+        Ok(replies.pop().expect("the target has waited for one reply to each command"))
     }
 
     /// The same where only one answer is right.
-    async fn ask_ok(&mut self, words: &[&[u8]]) -> Result<(), String> {
+    async fn ask_ok(&mut self, words: &[&[u8]]) -> Result<(), ImportError> {
         match self.ask(words).await? {
-            Reply::Error(error) => {
-                let name = words.first().copied().unwrap_or_default().escape_ascii();
-                let text = String::from_utf8_lossy(error.text());
-                Err(format!("the node that is written to refused {name}: {text}"))
-            }
+            Reply::Error(error) => Err(ImportError::Refused {
+                command: words[0].escape_ascii().to_string(),
+                error: String::from_utf8_lossy(error.text()).into_owned(),
+            }),
             _ => Ok(()),
         }
     }
 
     /// Waits until the node serves: it may have just been started.
-    pub async fn wait_for_service(&mut self) -> Result<(), String> {
+    pub async fn wait_for_service(&mut self) -> Result<(), ImportError> {
         while let Reply::Error(error) = self.ask(&[b"PING"]).await?
             && error.text().starts_with(b"LOADING")
         {
@@ -113,22 +112,26 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     /// Says who writes. A node without a password takes any, which may stand in the environment for others.
-    pub async fn authenticate(&mut self, user: &str, password: &str) -> Result<(), String> {
+    pub async fn authenticate(&mut self, user: &str, password: &str) -> Result<(), ImportError> {
         loop {
             let done = match user {
                 "" => self.ask_ok(&[b"AUTH", password.as_bytes()]).await,
                 user => self.ask_ok(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await,
             };
             match done {
-                Err(why) if why.contains("AUTH: LOADING") => sleep(ASK_AGAIN).await,
-                Err(why) if why.contains(NO_PASSWORD) => return Ok(()),
+                Err(ImportError::Refused { error, .. }) if error.starts_with("LOADING") => {
+                    sleep(ASK_AGAIN).await
+                }
+                Err(ImportError::Refused { error, .. }) if error.contains(NO_PASSWORD) => {
+                    return Ok(());
+                }
                 done => return done,
             }
         }
     }
 
     /// Whether the user `default` has a password on the target. It is assumed to have one if the target does not say.
-    pub async fn has_default_password(&mut self) -> Result<bool, String> {
+    pub async fn has_default_password(&mut self) -> Result<bool, ImportError> {
         let Reply::Array(fields) = self.ask(&[b"ACL", b"GETUSER", b"default"]).await? else {
             return Ok(true);
         };
@@ -137,7 +140,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     /// Sees to it that what is written meets what was expected.
-    pub async fn begin(&mut self, before: Before) -> Result<(), String> {
+    pub async fn begin(&mut self, before: Before) -> Result<(), ImportError> {
         self.evicted = self.evicted_keys().await?;
         self.databases = self.count_databases().await?;
         if before == Before::Kept {
@@ -152,15 +155,12 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             }
         }
         if keys > 0 && before == Before::MustBeEmpty {
-            return Err(format!(
-                "the node that is written to holds {keys} keys, and nothing was changed. If they are what an earlier import has left, or \
-                 are not needed, say --empty-first: all of them are deleted first"
-            ));
+            return Err(ImportError::NotEmpty(keys));
         }
         Ok(())
     }
 
-    async fn empty(&mut self) -> Result<(), String> {
+    async fn empty(&mut self) -> Result<(), ImportError> {
         if !self.to_flush.is_empty() {
             // With `save` rules, FLUSHALL would overwrite the node's dump.rdb, which may be the file that is being restored.
             for db in std::mem::take(&mut self.to_flush) {
@@ -174,20 +174,19 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         Ok(())
     }
 
-    async fn evicted_keys(&mut self) -> Result<u64, String> {
+    async fn evicted_keys(&mut self) -> Result<u64, ImportError> {
         let (Reply::Bulk(text) | Reply::Verbatim(text)) = self.ask(&[b"INFO", b"stats"]).await?
         else {
-            let why = "the node that is written to does not say what it evicts (INFO)";
-            return Err(why.to_owned());
+            return Err(ImportError::NoEvictionCount);
         };
         let text = String::from_utf8_lossy(&text);
         let number = text.lines().find_map(|line| line.strip_prefix("evicted_keys:"));
-        Ok(number.and_then(|number| number.parse().ok()).unwrap_or(0))
+        number.and_then(|number| number.parse().ok()).ok_or(ImportError::NoEvictionCount)
     }
 
     /// Sees what the node has evicted meanwhile. Where commands come, that ends all: the next one makes the key anew, with a part of what
     /// it held, and nobody could tell.
-    pub async fn look_at_evictions(&mut self) -> Result<(), String> {
+    pub async fn look_at_evictions(&mut self) -> Result<(), ImportError> {
         if self.in_multi {
             return Ok(()); // the question would be a part of the transaction
         }
@@ -196,20 +195,21 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         if evicted == 0 || !self.puts_off() {
             return Ok(());
         }
-        Err(format!(
-            "the memory of the node that is written to is full, and {evicted} keys were evicted while commands came in that count on them. \
-             Raise `maxmemory` there until everything has come (CONFIG SET maxmemory), or give more to the node that has least"
-        ))
+        Err(ImportError::Evicted(evicted))
     }
 
     /// Finds the target's number of databases by a binary search with SELECT, because the user may not be allowed to run CONFIG GET.
-    async fn count_databases(&mut self) -> Result<u64, String> {
+    async fn count_databases(&mut self) -> Result<u64, ImportError> {
         let (mut present, mut absent) = (0, DATABASES_MAX as u64);
         while absent - present > 1 {
             let db = u64::midpoint(present, absent);
             match self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await {
                 Ok(()) => present = db,
-                Err(why) if why.contains("DB index is out of range") => absent = db,
+                Err(ImportError::Refused { error, .. })
+                    if error.contains("DB index is out of range") =>
+                {
+                    absent = db
+                }
                 Err(why) => return Err(why),
             }
         }
@@ -218,7 +218,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     /// Gives the target at least as many databases as a backup had, before its keys arrive.
-    async fn raise_databases(&mut self, count: &[u8]) -> Result<(), String> {
+    async fn raise_databases(&mut self, count: &[u8]) -> Result<(), ImportError> {
         if parse_int(count).is_some_and(|count| count > self.databases as i64) {
             self.ask_ok(&[b"CONFIG", b"SET", b"databases", count]).await?;
             self.databases = self.count_databases().await?;
@@ -230,19 +230,17 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         format!("{what} beyond database {} (raise the setting `databases`)", self.databases - 1)
     }
 
-    async fn size_of(&mut self, db: u64) -> Result<i64, String> {
+    async fn size_of(&mut self, db: u64) -> Result<i64, ImportError> {
         self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
         self.selected = db;
         match self.ask(&[b"DBSIZE"]).await? {
             Reply::Int(keys) => Ok(keys),
-            other => Err(format!(
-                "the node that is written to does not say how many keys it has: {other:?}"
-            )),
+            other => Err(ImportError::NoKeyCount(format!("{other:?}"))),
         }
     }
 
     /// Does one thing.
-    pub async fn take(&mut self, step: Step) -> Result<(), String> {
+    pub async fn take(&mut self, step: Step) -> Result<(), ImportError> {
         self.empty().await?;
         match step {
             Step::Item(Item::Key(entry)) => self.restore(entry).await,
@@ -305,7 +303,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     /// Selects a database; false if there is none of that number.
-    async fn select(&mut self, db: u64) -> Result<bool, String> {
+    async fn select(&mut self, db: u64) -> Result<bool, ImportError> {
         if db >= self.databases {
             return Ok(false);
         }
@@ -316,7 +314,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         Ok(true)
     }
 
-    async fn restore(&mut self, entry: Entry) -> Result<(), String> {
+    async fn restore(&mut self, entry: Entry) -> Result<(), ImportError> {
         let Entry { db, key, expires_at, usage, mut payload } = entry;
         let named = format!("{} in database {db}", shortened(&key));
         if payload.len() > PAYLOAD_BYTES_MAX {
@@ -350,7 +348,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         self.target.send(&words, &mut self.tally).await
     }
 
-    async fn command(&mut self, mut words: Vec<Vec<u8>>) -> Result<(), String> {
+    async fn command(&mut self, mut words: Vec<Vec<u8>>) -> Result<(), ImportError> {
         let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
         match &*name {
             b"REPLCONF" => return Ok(()), // between a primary and its replicas
@@ -390,7 +388,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     /// The last step was taken: puts deadlines back, and answers once all is on the node's disk.
-    pub async fn finish(&mut self) -> Result<(), String> {
+    pub async fn finish(&mut self) -> Result<(), ImportError> {
         self.empty().await?;
         if std::mem::take(&mut self.in_multi) {
             // Its end never came, so nothing of it ever happened.
@@ -413,7 +411,9 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         }
         self.target.finish(&mut self.tally).await?;
         match self.ask_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
-            Err(why) if why.contains(NO_PERSISTENCE) => self.tally.is_in_memory_only = true,
+            Err(ImportError::Refused { error, .. }) if error.contains(NO_PERSISTENCE) => {
+                self.tally.is_in_memory_only = true
+            }
             synced => synced?,
         }
         if let Some(words) = last {
@@ -423,17 +423,17 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         Ok(())
     }
 
-    async fn send_words(&mut self, words: &[Vec<u8>]) -> Result<(), String> {
+    async fn send_words(&mut self, words: &[Vec<u8>]) -> Result<(), ImportError> {
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         self.target.send(&words, &mut self.tally).await
     }
 
     /// Puts back the deadlines of the database that is selected.
-    async fn put_back(&mut self) -> Result<(), String> {
+    async fn put_back(&mut self) -> Result<(), ImportError> {
         let mut cursor = b"0".to_vec();
         loop {
             let found = self.ask(&[b"SCAN", &cursor, b"COUNT", KEYS_AT_ONCE]).await?;
-            let (next, keys) = scanned(found).ok_or(UNTOLD)?;
+            let (next, keys) = scanned(found).ok_or(ImportError::NoKeyList)?;
             let questions: Vec<_> =
                 keys.iter().map(|key| vec![&b"PEXPIRETIME"[..], key.as_slice()]).collect();
             let deadlines = self.target.ask(&questions, &mut self.tally).await?;
@@ -451,11 +451,11 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     /// The same for fields of hashes, if there are such deadlines. Whole pages of keys are asked for at once: there may be millions.
-    async fn put_back_fields(&mut self) -> Result<(), String> {
+    async fn put_back_fields(&mut self) -> Result<(), ImportError> {
         let mut cursor = b"0".to_vec();
         while self.deadlines == Deadlines::PutOffInHashes {
             let question: [&[u8]; 6] = [b"SCAN", &cursor, b"COUNT", KEYS_AT_ONCE, b"TYPE", b"hash"];
-            let (next, keys) = scanned(self.ask(&question).await?).ok_or(UNTOLD)?;
+            let (next, keys) = scanned(self.ask(&question).await?).ok_or(ImportError::NoKeyList)?;
             let mut left: Vec<_> = keys.into_iter().map(|key| (key, b"0".to_vec())).collect();
             while !left.is_empty() {
                 left = self.put_back_fields_of(&left).await?;
@@ -469,7 +469,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     /// Does so for the next fields of these hashes, from their cursors on; answers those that have more.
-    async fn put_back_fields_of(&mut self, hashes: &[Hash]) -> Result<Vec<Hash>, String> {
+    async fn put_back_fields_of(&mut self, hashes: &[Hash]) -> Result<Vec<Hash>, ImportError> {
         let questions: Vec<Vec<&[u8]>> = hashes
             .iter()
             .map(|(key, cursor)| {
@@ -480,7 +480,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         for ((key, _), answer) in
             hashes.iter().zip(self.target.ask(&questions, &mut self.tally).await?)
         {
-            let (next, fields) = scanned(answer).ok_or(UNTOLD)?;
+            let (next, fields) = scanned(answer).ok_or(ImportError::NoKeyList)?;
             if next != b"0" {
                 left.push((key.clone(), next));
             }
@@ -497,7 +497,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             .collect();
         let answers = self.target.ask(&questions, &mut self.tally).await?;
         for ((key, _, fields), answer) in found.iter().zip(answers) {
-            let Reply::Array(deadlines) = answer else { return Err(UNTOLD.to_owned()) };
+            let Reply::Array(deadlines) = answer else { return Err(ImportError::NoKeyList) };
             for (field, deadline) in fields.iter().zip(&deadlines) {
                 if let Some(at) = before(deadline) {
                     let words: [&[u8]; 6] =

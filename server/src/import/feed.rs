@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::mpsc;
 
+use super::ImportError;
 use crate::redis_format::{Files, Input, Item, RdbReader, ReadError, next_command};
 
 /// Bytes of a batch; the last step may go beyond.
@@ -48,16 +49,16 @@ impl Step {
 pub enum Stop {
     /// Nobody wants more.
     Gone,
-    /// A sentence for people.
-    Failed(String),
+    /// The source cannot be read.
+    Failed(ImportError),
 }
 
 /// What comes out: batches of steps, and in the end why there are no more, unless all is well.
-pub type Batches = mpsc::Receiver<Result<Vec<Step>, String>>;
+pub type Batches = mpsc::Receiver<Result<Vec<Step>, ImportError>>;
 
 /// Where steps go in.
 pub struct Feed {
-    sender: mpsc::Sender<Result<Vec<Step>, String>>,
+    sender: mpsc::Sender<Result<Vec<Step>, ImportError>>,
     batch: Vec<Step>,
     bytes: usize,
     /// Bytes of the files that have been read.
@@ -87,7 +88,7 @@ impl Feed {
 pub fn start(
     read: Arc<AtomicU64>,
     work: impl FnOnce(&mut Feed) -> Result<(), Stop> + Send + 'static,
-) -> Result<Batches, String> {
+) -> Result<Batches, ImportError> {
     let (sender, batches) = mpsc::channel(BATCHES_WAITING_MAX);
     let thread = move || {
         let mut feed = Feed { sender, batch: Vec::new(), bytes: 0, read };
@@ -99,7 +100,7 @@ pub fn start(
         }
     };
     let started = std::thread::Builder::new().name("steadfast-read".to_owned()).spawn(thread);
-    started.map_err(|error| format!("cannot start a thread: {error}. Nothing was changed"))?;
+    started.map_err(ImportError::Thread)?;
     Ok(batches)
 }
 
@@ -108,7 +109,7 @@ pub(super) fn read_files(files: &Files, feed: &mut Feed) -> Result<(), Stop> {
     let mut before = 0;
     for (at, path) in files.paths.iter().enumerate() {
         let is_last = at + 1 == files.paths.len();
-        let failed = |error: ReadError| Stop::Failed(format!("{}: {error}", path.display()));
+        let failed = |source| Stop::Failed(ImportError::Read { path: path.clone(), source });
         let file = File::open(path).map_err(|error| failed(ReadError::Io(error)))?;
         let mut input = Input::new(file, 0);
         if !files.has_commands || matches!(input.peek().map_err(failed)?, Some(b'R' | b'V')) {
@@ -121,16 +122,14 @@ pub(super) fn read_files(files: &Files, feed: &mut Feed) -> Result<(), Stop> {
         if !files.has_commands
             && let Some(next) = input.peek().map_err(failed)?
         {
-            let (path, at) = (path.display(), input.at());
+            let (shown, at) = (path.display(), input.at());
             if next != b'*' {
                 let note = format!(
-                    "{path} has bytes after its end, from byte {at} on. Like Redis, this import ignores them"
+                    "{shown} has bytes after its end, from byte {at} on. Like Redis, this import ignores them"
                 );
                 return feed.push(Step::Note(note));
             }
-            return Err(Stop::Failed(format!(
-                "{path}: commands follow its end, at byte {at}. If this is an append-only file, import it under a name that does not end in .rdb"
-            )));
+            return Err(Stop::Failed(ImportError::CommandsAfterRdb { path: path.clone(), at }));
         }
         read_commands(&mut input, path, is_last, before, feed)?;
         before += input.at();
@@ -159,7 +158,9 @@ fn read_commands(
                     path.display()
                 )));
             }
-            Err(error) => return Err(Stop::Failed(format!("{}: {error}", path.display()))),
+            Err(source) => {
+                return Err(Stop::Failed(ImportError::Read { path: path.into(), source }));
+            }
         }
         feed.read.store(before + input.at(), Ordering::Relaxed);
     }

@@ -22,7 +22,7 @@ use tokio::task::spawn_local;
 use super::copier::{Before, Copier};
 use super::metadata::Shared;
 use super::report::Tally;
-use super::{conflict, copy, read_through};
+use super::{FirstStartError, ImportError, conflict, copy, read_through};
 use crate::config::{Config, Import};
 use crate::event_loop::SharedShell;
 use crate::event_loop::connection::serve_client;
@@ -45,7 +45,7 @@ const OWN: [&str; 5] = ["meta", "origin", "end-of-log", "log-", "snapshot-"];
 pub struct Predecessor {
     stream: DuplexStream,
     /// Resolves once everything has come, or with what went wrong.
-    done: oneshot::Receiver<Result<Tally, String>>,
+    done: oneshot::Receiver<Result<Tally, FirstStartError>>,
 }
 
 /// Looks for what a Redis has left, and begins to bring it in. To be called once the directory is held, and before the node writes to it.
@@ -56,7 +56,7 @@ pub fn predecessor(
     config: &Config,
     disk: &impl Disk,
     directory: &RdbDirectory,
-) -> Result<Option<Predecessor>, String> {
+) -> Result<Option<Predecessor>, FirstStartError> {
     let Some(files) = directory.with_known_files(|known| files_to_import(config, disk, known))?
     else {
         return Ok(None);
@@ -73,13 +73,13 @@ pub fn predecessor(
             date(files.written_at())
         );
     }
-    let folder = PathBuf::from(&config.dir);
-    let mark = mark(&folder, disk)
-        .map_err(|error| format!("cannot write to {}: {error}. Nothing was changed", config.dir))?;
+    let dir = config.dir.clone();
+    let mark = mark(dir.as_ref(), disk)
+        .map_err(|source| FirstStartError::WriteMarker { dir: dir.clone(), source })?;
     let (directory, names) = (directory.clone(), config.file_names());
     let finish = move || {
         let recorded = directory.with_known_files(|known| record_import(known, &names, &mark));
-        recorded.map_err(|error| format!("cannot write to {}: {error}", folder.display()))
+        recorded.map_err(|source| FirstStartError::Finish { dir, source })
     };
     begin(config, files, finish).map(Some)
 }
@@ -91,7 +91,7 @@ pub fn predecessor(
 pub fn predecessor_in_memory(
     config: &Config,
     directory: &RdbDirectory,
-) -> Result<Option<Predecessor>, String> {
+) -> Result<Option<Predecessor>, FirstStartError> {
     let Some(files) =
         directory.with_known_files(|known| conflict::loaded_into_memory(config, known))
     else {
@@ -109,14 +109,14 @@ fn files_to_import(
     config: &Config,
     disk: &impl Disk,
     known: &mut KnownFiles,
-) -> Result<Option<Files>, String> {
+) -> Result<Option<Files>, FirstStartError> {
     let (folder, names) = (Path::new(&config.dir), config.file_names());
     let is_interrupted = is_interrupted(config, disk, known)?;
     let has_rdb = folder.join(&names.rdb).is_file();
     if !is_interrupted
         && (own_files(folder).next().is_some() || has_rdb && is_one_of_several(config))
     {
-        let (origin, _) = origin(disk).map_err(|error| error.to_string())?;
+        let (origin, _) = origin(disk)?;
         // A new member has no files of its own that could have been archived.
         let origin = if own_files(folder).next().is_some() { origin } else { Origin::Original };
         let Some(files) = conflict::replacement(config, origin, known)? else { return Ok(None) };
@@ -136,11 +136,7 @@ fn files_to_import(
     };
     let Some(files) = found.filter(|files| is_wanted(config, files)) else {
         if is_interrupted {
-            return Err(format!(
-                "this node was stopped while it imported what Redis had left in {}, and holds only a part of it. It does not start without \
-                 the rest: start it as it was started then, with Redis's files in their place. For a node without data, empty the directory",
-                config.dir
-            ));
+            return Err(FirstStartError::CannotResume(config.dir.clone()));
         }
         conflict::record_skipped(config, known);
         return Ok(None);
@@ -220,18 +216,16 @@ fn is_interrupted(
     config: &Config,
     disk: &impl Disk,
     known: &mut KnownFiles,
-) -> Result<bool, String> {
+) -> Result<bool, FirstStartError> {
     let folder = Path::new(&config.dir);
-    let unreadable = |error: io::Error| {
-        format!("cannot read {UNDER_WAY} in {}: {error}. Nothing was changed", folder.display())
-    };
+    let unreadable = |source| FirstStartError::ReadMarker { dir: config.dir.clone(), source };
     let text = match fs::read(folder.join(UNDER_WAY)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         text => text.map_err(unreadable)?,
     };
     let mark = Mark::read(&String::from_utf8_lossy(&text));
     let birth = disk.birth(UNDER_WAY).map_err(unreadable)?;
-    let origin = origin(disk).map_err(|error| error.to_string())?;
+    let origin = origin(disk)?;
     match meaning(mark, birth, origin, own_files(folder).next().is_some()) {
         Meaning::Interrupted => Ok(true),
         Meaning::Outdated => {
@@ -245,11 +239,7 @@ fn is_interrupted(
             File::open(folder).and_then(|folder| folder.sync_all()).map_err(unreadable)?;
             Ok(false)
         }
-        Meaning::Alone => Err(format!(
-            "a backup was unpacked into {}, and not to its end: {UNDER_WAY} is of it, the data are not. Nothing was changed. Unpack the \
-             backup again, wait until `tar` has ended, and start this node then",
-            folder.display()
-        )),
+        Meaning::Alone => Err(FirstStartError::PartialBackup(config.dir.clone())),
     }
 }
 
@@ -261,7 +251,7 @@ pub(super) fn own_files(folder: &Path) -> impl Iterator<Item = PathBuf> {
 }
 
 /// A Redis with `appendonly no` reads no append-only file. Where that one is the newest all the same, somebody has to say which is right.
-fn contradiction(config: &Config, files: &Files) -> Result<(), String> {
+fn contradiction(config: &Config, files: &Files) -> Result<(), FirstStartError> {
     if !files.has_commands || config.persistence.append_only() {
         return Ok(());
     }
@@ -269,13 +259,8 @@ fn contradiction(config: &Config, files: &Files) -> Result<(), String> {
         || "there is no other file of its data".to_owned(),
         |(other, at)| format!("{} is older, of {}", other.display(), date(*at)),
     );
-    let place = files.place.display();
-    Err(format!(
-        "this node does not start, because it can't tell which data count that Redis has left: it is told `appendonly no`, and a Redis with \
-         that does not read {place}, which was last written at {}; but {other}. Nothing was changed. If Redis ran with `appendonly yes` \
-         lately, start this node so, too. If not, move {place} away",
-        date(files.written_at())
-    ))
+    let aof = files.place.display().to_string();
+    Err(FirstStartError::AppendOnlyIsOff { aof, written_at: files.written_at(), other })
 }
 
 fn shown(files: &Files) -> String {
@@ -330,30 +315,28 @@ fn unmark(folder: &Path, mark: &File) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime, String> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| error.to_string())
+fn runtime() -> Result<tokio::runtime::Runtime, ImportError> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ImportError::Thread)
 }
 
 /// Starts the thread that imports `files`, and calls `finish` there when all has been imported.
 fn begin(
     config: &Config,
     files: Files,
-    finish: impl FnOnce() -> Result<(), String> + Send + 'static,
-) -> Result<Predecessor, String> {
+    finish: impl FnOnce() -> Result<(), FirstStartError> + Send + 'static,
+) -> Result<Predecessor, FirstStartError> {
     let (stream, own) = duplex(PIPE_BYTES);
     let (tell, done) = oneshot::channel();
     // A node without persistence loads the file at every start, and its users and settings are those of its command line.
     let (import, takes_shared) = (config.import_redis, !config.persistence.is_off());
     let work = move || {
         let imported = runtime()
+            .map_err(FirstStartError::from)
             .and_then(|runtime| runtime.block_on(bring_in(own, files, import, takes_shared)));
         let _ = tell.send(imported.and_then(|tally| finish().map(|()| tally))); // the node may have been stopped
     };
     let started = std::thread::Builder::new().name("steadfast-import".to_owned()).spawn(work);
-    started.map_err(|error| format!("cannot start a thread: {error}. Nothing was changed"))?;
+    started.map_err(ImportError::Thread)?;
     Ok(Predecessor { stream, done })
 }
 
@@ -362,19 +345,14 @@ async fn bring_in(
     files: Files,
     import: Import,
     takes_shared: bool,
-) -> Result<Tally, String> {
+) -> Result<Tally, FirstStartError> {
     let mut copier = Copier::new(stream, files.has_commands);
     copier.shared = takes_shared.then(|| Shared::new("")); // a backup of ours holds all that a node had
     copier.wait_for_service().await?;
     let tell = |text| tracing::info!("import: {text}");
     copier.begin(Before::Emptied).await?;
     let copied = copy(&mut copier, files, tell).await;
-    copied.map_err(|why| {
-        format!(
-            "this node does not start, because what Redis has left in its directory could not be imported: {why}. Redis's files are as they \
-             were. Mend what is wrong and start this node again: it begins anew"
-        )
-    })?;
+    copied.map_err(FirstStartError::Copy)?;
     let tally = copier.tally;
     tally.skipped.iter().for_each(|what| tracing::warn!("the import has skipped {what}"));
     if tally.is_whole() {
@@ -386,11 +364,7 @@ async fn bring_in(
         tracing::warn!("imported {tally}, but not this, which there is not here: {missing}");
         return Ok(tally);
     }
-    Err(format!(
-        "this node does not start, because something would be missing that Redis has left in its directory, and there is no such thing here: \
-         {missing}. Redis's files are as they were, and the old image starts with them. To go on without what is missing, start this one \
-         with --import-redis supported"
-    ))
+    Err(FirstStartError::Unsupported(missing))
 }
 
 /// Serves that client, and then everybody else: from this call on, nobody but it.
@@ -402,8 +376,7 @@ pub(crate) fn serve_first<C: Clock>(
     let client = shell.borrow_mut().admit_importer();
     async move {
         drop(spawn_local(serve_client(Rc::clone(&shell), stream, client)));
-        let gone = || Err("the thread that imports has ended unexpectedly".to_owned());
-        let ended = done.await.unwrap_or_else(|_| gone());
+        let ended = done.await.unwrap_or(Err(FirstStartError::ThreadEnded));
         let mut shell = shell.borrow_mut();
         match ended {
             Ok(Tally { keys, expired_keys, .. }) => {
@@ -412,7 +385,7 @@ pub(crate) fn serve_first<C: Clock>(
                 shell.end_import();
             }
             Err(_) if shell.closing => {} // it was stopped, and begins again at the next start
-            Err(why) => shell.stop(Err(why)),
+            Err(why) => shell.stop(Err(why.to_string())),
         }
     }
 }

@@ -1,8 +1,12 @@
 //! Loads Redis data into a node: at the first start in a directory of Redis, and for `steadfast import` and `restore`.
 //! Data is written through a client connection, and the files of Redis are never changed.
+//!
+//! A thread reads the source and sends steps through a `feed`. The `copier` turns them into commands for the `target`, and counts them in a
+//! `report`. `first_start` runs an import before a node serves clients, and `conflict` decides about files that a later start finds.
 
 mod conflict;
 pub mod copier;
+mod error;
 mod expiry;
 pub mod feed;
 mod first_start;
@@ -18,6 +22,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use conflict::warn_of_dump_in_working_directory;
+pub use error::{FirstStartError, ImportError};
 pub(crate) use first_start::serve_first;
 pub use first_start::{Predecessor, UNDER_WAY, predecessor, predecessor_in_memory};
 
@@ -30,17 +35,17 @@ use crate::redis_format::Files;
 pub const REPORTED_EACH: Duration = Duration::from_secs(5);
 
 /// Reads files to their end before anything is deleted for their sake.
-pub async fn read_through(files: &Files) -> Result<(), String> {
+pub async fn read_through(files: &Files) -> Result<(), ImportError> {
     let files = files.clone();
     for path in &files.paths {
         // What comes from a pipe comes once.
         if fs::metadata(path).is_ok_and(|facts| !facts.is_file()) {
-            return Err(format!("{} is no file. Nothing was changed", path.display()));
+            return Err(ImportError::NotAFile(path.clone()));
         }
     }
     let mut batches = feed::start(Arc::default(), move |feed| feed::read_files(&files, feed))?;
     while let Some(batch) = batches.recv().await {
-        batch.map_err(|why| format!("{why}. Nothing was changed"))?;
+        batch.map_err(|error| ImportError::Verification(error.into()))?;
     }
     Ok(())
 }
@@ -50,7 +55,7 @@ pub async fn copy<S: AsyncRead + AsyncWrite>(
     copier: &mut Copier<S>,
     files: Files,
     tell: impl Fn(String),
-) -> Result<(), String> {
+) -> Result<(), ImportError> {
     let (read, bytes) = (Arc::new(AtomicU64::new(0)), files.bytes());
     let work = move |feed: &mut Feed| feed::read_files(&files, feed);
     let mut batches = feed::start(Arc::clone(&read), work)?;

@@ -7,23 +7,23 @@ use std::fmt;
 #[derive(Debug, Default)]
 pub struct Tally {
     /// Keys of RDB files.
-    pub(super) keys: u64,
+    pub keys: u64,
     /// Those of them whose deadline had passed.
     pub(super) expired_keys: u64,
     /// Libraries of functions, of the same files.
-    pub(super) libraries: u64,
+    pub libraries: u64,
     /// Commands.
-    pub(super) commands: u64,
+    pub commands: u64,
     /// Whether keys were deleted first.
-    pub(super) has_emptied: bool,
+    pub has_emptied: bool,
     /// Keys that the node has evicted meanwhile.
-    pub(super) evicted: u64,
+    pub evicted: u64,
     /// Users and settings of a backup that nobody has asked for.
-    pub(super) left_alone: u64,
+    pub left_alone: u64,
     /// Descriptions of metadata that no key or value depends on, and that was not imported.
-    pub(super) skipped: BTreeSet<String>,
+    pub skipped: BTreeSet<String>,
     /// Whether the node runs without persistence.
-    pub(super) is_in_memory_only: bool,
+    pub is_in_memory_only: bool,
     /// By what it is: how many, and one of them.
     left_out: BTreeMap<String, (u64, String)>,
 }
@@ -36,45 +36,6 @@ impl Tally {
     /// Whether the import has omitted nothing.
     pub fn is_whole(&self) -> bool {
         self.left_out.is_empty()
-    }
-
-    /// What became of the node if it ends here, in the middle.
-    pub fn unfinished(&self, why: &str) -> String {
-        if self.keys + self.libraries + self.commands == 0 && !self.has_emptied {
-            return format!("{why}. Nothing was written");
-        }
-        format!(
-            "{why}. This has ended in the middle: the node that was written to holds a part, {self}; keys there may not end in time, nor \
-             settings be what they were. Run it again with --empty-first"
-        )
-    }
-
-    /// What there is to be said beside of what has come in whole.
-    pub fn remarks(&self) -> String {
-        let mut remarks = String::new();
-        if self.evicted > 0 {
-            let text =
-                "keys went at once, for the node's memory is full: `maxmemory-policy` says which";
-            remarks = format!(". {} {text}", self.evicted);
-        }
-        if self.left_alone > 0 {
-            let text = "users and settings of the node that wrote this are left alone: `steadfast restore` brings them in as well";
-            remarks = format!("{remarks}. {} {text}", self.left_alone);
-        }
-        if !self.skipped.is_empty() {
-            let skipped: Vec<&str> = self.skipped.iter().map(String::as_str).collect();
-            remarks = format!("{remarks}. This metadata was skipped: {}", skipped.join("; "));
-        }
-        remarks
-    }
-
-    /// Says where the node keeps the imported data.
-    pub const fn where_stored(&self) -> &'static str {
-        if self.is_in_memory_only {
-            "the node runs without persistence, so it holds them only in memory"
-        } else {
-            "all of it is on the node's disk"
-        }
     }
 
     /// What is missing, as a part of a sentence.

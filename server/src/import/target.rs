@@ -7,6 +7,7 @@ use std::io;
 use steadfast_core::base::reply::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 
+use super::ImportError;
 use super::report::Tally;
 use crate::resp::{encode_command, read_reply};
 
@@ -65,10 +66,6 @@ pub struct Target<S> {
     pub confirmed: u64,
 }
 
-fn lost(error: &io::Error) -> String {
-    format!("the connection to the node that is written to was lost: {error}")
-}
-
 impl<S: AsyncRead + AsyncWrite> Target<S> {
     pub(super) fn new(stream: S) -> Self {
         let (reader, writer) = split(stream);
@@ -109,7 +106,11 @@ impl<S: AsyncRead + AsyncWrite> Target<S> {
     }
 
     /// Sends a command whose reply says only whether it was done.
-    pub(super) async fn send(&mut self, words: &[&[u8]], tally: &mut Tally) -> Result<(), String> {
+    pub(super) async fn send(
+        &mut self,
+        words: &[&[u8]],
+        tally: &mut Tally,
+    ) -> Result<(), ImportError> {
         let word = |at: usize| words.get(at).copied().unwrap_or_default();
         let named = if CONTAINERS.contains(&word(0)) { 3 } else { 2 };
         let named: Vec<String> = words.iter().take(named).map(|word| shortened(word)).collect();
@@ -125,14 +126,14 @@ impl<S: AsyncRead + AsyncWrite> Target<S> {
         &mut self,
         questions: &[Vec<&[u8]>],
         tally: &mut Tally,
-    ) -> Result<Vec<Reply<'static>>, String> {
+    ) -> Result<Vec<Reply<'static>>, ImportError> {
         questions.iter().for_each(|words| self.push(words, Wanted::Reply));
         self.finish(tally).await?;
         Ok(std::mem::take(&mut self.answers))
     }
 
     /// Waits for all replies.
-    pub(super) async fn finish(&mut self, tally: &mut Tally) -> Result<(), String> {
+    pub(super) async fn finish(&mut self, tally: &mut Tally) -> Result<(), ImportError> {
         while self.is_owed() {
             self.advance(tally).await?;
         }
@@ -140,20 +141,20 @@ impl<S: AsyncRead + AsyncWrite> Target<S> {
     }
 
     /// Writes or reads once, whichever can be done first. What is given up in the middle has done nothing.
-    pub async fn advance(&mut self, tally: &mut Tally) -> Result<(), String> {
+    pub async fn advance(&mut self, tally: &mut Tally) -> Result<(), ImportError> {
         let has_output = self.sent < self.output.len();
         let rest = self.output.get(self.sent..).unwrap_or_default();
         self.input.reserve(INPUT_BYTES);
         tokio::select! {
             biased; // replies make room
             read = self.reader.read_buf(&mut self.input) => {
-                if read.map_err(|error| lost(&error))? == 0 {
-                    return Err(lost(&io::Error::other("it closed the connection")));
+                if read.map_err(ImportError::ConnectionLost)? == 0 {
+                    return Err(ImportError::ConnectionLost(io::Error::other("it closed the connection")));
                 }
                 self.take_replies(tally)?;
             }
             written = write_or_flush(&mut self.writer, rest), if has_output || self.unflushed => {
-                self.sent += written.map_err(|error| lost(&error))?;
+                self.sent += written.map_err(ImportError::ConnectionLost)?;
                 self.unflushed = has_output;
                 if self.sent * 2 >= self.output.len() {
                     self.output.drain(..self.sent);
@@ -165,14 +166,14 @@ impl<S: AsyncRead + AsyncWrite> Target<S> {
         Ok(())
     }
 
-    fn take_replies(&mut self, tally: &mut Tally) -> Result<(), String> {
+    fn take_replies(&mut self, tally: &mut Tally) -> Result<(), ImportError> {
         let mut taken = 0;
-        let broken = "the node that is written to answers something that is no reply";
-        while let Some((reply, length)) =
-            read_reply(self.input.get(taken..).unwrap_or_default()).map_err(|_| broken)?
+        while let Some((reply, length)) = read_reply(self.input.get(taken..).unwrap_or_default())
+            .map_err(|_| ImportError::Protocol)?
         {
             taken += length;
-            let Owed { bytes, wanted, until } = self.owed.pop_front().ok_or(broken)?;
+            let Owed { bytes, wanted, until } =
+                self.owed.pop_front().ok_or(ImportError::Protocol)?;
             self.underway -= bytes;
             self.confirmed = until;
             match wanted {
@@ -203,10 +204,13 @@ fn error_in<'r>(reply: &'r Reply<'_>) -> Option<&'r [u8]> {
     }
 }
 
-fn judge(name: &str, error: &[u8], tally: &mut Tally) -> Result<(), String> {
+fn judge(name: &str, error: &[u8], tally: &mut Tally) -> Result<(), ImportError> {
     let text = String::from_utf8_lossy(error);
     if FINAL.iter().any(|word| text.split(' ').next() == Some(word)) {
-        return Err(format!("the node that is written to refused `{name}`: {text}"));
+        return Err(ImportError::Refused {
+            command: format!("`{name}`"),
+            error: text.into_owned(),
+        });
     }
     let command = name.split(' ').next().unwrap_or_default();
     tally.leave_out(format!("{command}, refused with `{text}`"), name);

@@ -22,7 +22,7 @@ use super::net::{self, TokioNet};
 use super::tls::acceptor::{HANDSHAKE_MAX, Handshake};
 use super::tls::certificates::Credentials;
 use super::unix_socket::SocketFile;
-use crate::config::TlsSettings;
+use crate::config::{TlsError, TlsSettings};
 use crate::event_loop::listeners::{Acceptor, Listeners, Renewal};
 
 /// The address of a client of the Unix socket.
@@ -112,7 +112,7 @@ impl Listeners for ClientNet {
         Ok(ClientListener::Unix(SocketFile::bind(path, permissions, self.backlog).await?.into()))
     }
 
-    fn read_tls(&self, settings: &TlsSettings) -> Result<Renewal, String> {
+    fn read_tls(&self, settings: &TlsSettings) -> Result<Renewal, TlsError> {
         self.credentials.read(settings)
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustix::fs::Dir;
 use steadfast_replication::ports::{self, Clock};
 
+use super::DirectoryError;
 #[cfg(target_os = "linux")]
 use super::dir_watch::{GRACE, Readers};
 use super::{SystemClock, fill_entropy};
@@ -58,58 +59,50 @@ impl FileDisk {
     ///
     /// # Errors
     /// A sentence: it can't be made or written, or another process holds it.
-    pub fn open(directory: &str) -> Result<Self, String> {
+    pub fn open(directory: &str) -> Result<Self, DirectoryError> {
         let path = Path::new(directory);
-        let unusable = |error: &io::Error| {
-            format!(
-                "cannot use the data directory {directory}: {error}. Nothing was changed. Check its permissions and the disk, \
-                 or choose another --dir."
-            )
-        };
-        make(path, DIRECTORY_MODE).map_err(|error| unusable(&error))?;
+        let unusable = |source| DirectoryError::Unwritable { dir: directory.to_owned(), source };
+        make(path, DIRECTORY_MODE).map_err(unusable)?;
         let lock = private_file().create(true).truncate(false).open(path.join(LOCK));
-        let lock = lock.map_err(|error| unusable(&error))?;
-        Self::locked(path, Some(lock), true, &unusable)
+        let lock = lock.map_err(unusable)?;
+        Self::locked(path, Some(lock), true, unusable)
     }
 
     /// Opens one to look at: nothing is made.
     ///
     /// # Errors
     /// A sentence: it is not there, can't be read, or a node is running on it.
-    pub fn existing(directory: &str) -> Result<Self, String> {
+    pub fn existing(directory: &str) -> Result<Self, DirectoryError> {
         let path = Path::new(directory);
-        let unusable =
-            |error: &io::Error| format!("cannot read the data directory {directory}: {error}.");
+        let unusable = |source| DirectoryError::Unreadable { dir: directory.to_owned(), source };
         let lock = match File::open(path.join(LOCK)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(unusable(&error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(unusable(error)),
             lock => lock.ok(),
         };
-        Self::locked(path, lock, false, &unusable)
+        Self::locked(path, lock, false, unusable)
     }
 
     /// Opens a data directory for reading, even if a node is running on it. Only files that are replaced atomically can be trusted.
     ///
     /// # Errors
     /// It is not there, or cannot be read.
-    pub fn unlocked(directory: &str) -> Result<Self, String> {
+    pub fn unlocked(directory: &str) -> Result<Self, DirectoryError> {
         Self::of(Path::new(directory), None, false)
-            .map_err(|error| format!("cannot read the data directory {directory}: {error}."))
+            .map_err(|source| DirectoryError::Unreadable { dir: directory.to_owned(), source })
     }
 
     fn locked(
         path: &Path,
         lock: Option<File>,
         is_written: bool,
-        unusable: &dyn Fn(&io::Error) -> String,
-    ) -> Result<Self, String> {
-        let directory = path.display();
+        unusable: impl Fn(io::Error) -> DirectoryError,
+    ) -> Result<Self, DirectoryError> {
         match lock.as_ref().map_or(Ok(()), File::try_lock) {
-            Ok(()) => Self::of(path, lock, is_written).map_err(|error| unusable(&error)),
-            Err(TryLockError::WouldBlock) => Err(format!(
-                "the data directory {directory} is held by another process. Nothing was changed. Stop that process, or \
-                 use another directory."
-            )),
-            Err(TryLockError::Error(error)) => Err(unusable(&error)),
+            Ok(()) => Self::of(path, lock, is_written).map_err(unusable),
+            Err(TryLockError::WouldBlock) => {
+                Err(DirectoryError::Locked(path.display().to_string()))
+            }
+            Err(TryLockError::Error(error)) => Err(unusable(error)),
         }
     }
 

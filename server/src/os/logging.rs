@@ -23,6 +23,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
+use super::LoggingError;
 use crate::config::{LogFormat, LogLevel, LogSettings};
 
 /// Redis's own.
@@ -42,17 +43,13 @@ static CRASHES: AtomicBool = AtomicBool::new(true);
 ///
 /// # Errors
 /// A sentence: the file can't be written.
-pub fn start(settings: &LogSettings) -> Result<(), String> {
+pub fn start(settings: &LogSettings) -> Result<(), LoggingError> {
     let out = if settings.file.is_empty() {
         Out::Standard
     } else {
         let path = PathBuf::from(&settings.file);
-        append_to(&path).map_err(|error| {
-            format!(
-                "cannot write the log into {}: {error}. Nothing was changed. Check its folder's permissions, or choose another --logfile",
-                settings.file
-            )
-        })?;
+        append_to(&path)
+            .map_err(|source| LoggingError::File { path: settings.file.clone(), source })?;
         Out::File(path)
     };
     let asked = EnvFilter::try_from_default_env(); // RUST_LOG
@@ -62,8 +59,7 @@ pub fn start(settings: &LogSettings) -> Result<(), String> {
         LogFormat::Text => lines.with_ansi(false).event_format(Lines::new()).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).with_target(false).boxed(),
     };
-    let begun = tracing_subscriber::registry().with(filter).with(lines).try_init();
-    begun.map_err(|error| format!("cannot begin to log: {error}"))?;
+    tracing_subscriber::registry().with(filter).with(lines).try_init()?;
     let _ = FILTER.set(handle);
     CRASHES.store(settings.crashes, Ordering::Relaxed);
     let usual = panic::take_hook();

@@ -1,6 +1,9 @@
-//! The operating system: real disk, network, TLS, clocks, memory allocation and logging.
+//! The operating system: the real implementations of the ports for disk, network and clock, and the rest of the process. The simulator
+//! uses none of this.
 //!
-//! The ports of `replication` on the real outside: files, TCP by tokio, the system's clocks.
+//! `disk` is the data directory, and `null_disk` replaces it on a node without persistence. `clients` and `net` are the sockets, `direct`
+//! serves them during a long script, and `tls` has the certificates. `apply_tracker` records which request is being applied, and
+//! `watchdog` logs a slow entry and lets SIGTERM end a stuck process.
 
 mod allocator;
 mod apply_tracker;
@@ -11,6 +14,7 @@ mod dir_watch;
 mod direct;
 mod disk;
 mod entropy;
+mod error;
 mod limits;
 pub mod logging;
 mod net;
@@ -31,6 +35,7 @@ pub use clients::ClientNet;
 pub use clock::SystemClock;
 pub use disk::{FileDisk, OpenedFile};
 pub use entropy::{draw_entropy, fill_entropy};
+pub use error::{DaemonError, DirectoryError, LoggingError};
 pub use limits::{fit_open_files, learn_memory_limit};
 pub(crate) use net::TokioNet;
 pub use null_disk::{NullDisk, NullFile};

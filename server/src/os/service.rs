@@ -12,6 +12,7 @@ use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use super::DaemonError;
 use super::title::set_process_title;
 use crate::config::Config;
 
@@ -27,15 +28,18 @@ const DEFAULT_PID_FILE: &str = "/var/run/redis.pid";
 ///
 /// # Errors
 /// The reason why the background process did not start.
-pub fn daemonize(config: &mut Config, arguments: &[String], stdin: &str) -> Result<bool, String> {
+pub fn daemonize(
+    config: &mut Config,
+    arguments: &[String],
+    stdin: &str,
+) -> Result<bool, DaemonError> {
     let is_supervised = config.mode.supervisor.is_some() && env::var_os(NOTIFY_SOCKET).is_some();
     // A container ends with its first process.
     if !config.mode.daemonize || is_supervised || std::process::id() == 1 {
         return Ok(false);
     }
-    let failed = |error: io::Error| format!("cannot start in the background: {error}");
     if env::var_os(IS_DAEMON).is_some() {
-        rustix::process::setsid().map_err(|error| failed(error.into()))?;
+        rustix::process::setsid().map_err(io::Error::from)?;
         if config.pidfile.is_empty() {
             DEFAULT_PID_FILE.clone_into(&mut config.pidfile);
         }
@@ -43,12 +47,10 @@ pub fn daemonize(config: &mut Config, arguments: &[String], stdin: &str) -> Resu
     }
     // This process waits for the whole start, and its arguments may hold passwords. The daemon logs it if they cannot be hidden.
     let _ = set_process_title("(waiting for the daemon)");
-    match spawn_daemon(arguments, stdin).map_err(failed)? {
+    match spawn_daemon(arguments, stdin)? {
         answer if answer == READY => Ok(true),
-        answer if answer.is_empty() => {
-            Err("the background process ended during its start: see `logfile`".to_owned())
-        }
-        answer => Err(answer),
+        answer if answer.is_empty() => Err(DaemonError::Exited),
+        answer => Err(DaemonError::Reported(answer)),
     }
 }
 

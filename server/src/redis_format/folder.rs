@@ -3,6 +3,7 @@
 //! saved a `dump.rdb`, which holds the same then; one that runs without leaves an append-only file behind that gets old.
 
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -12,6 +13,32 @@ use crate::resp::{Decoded, Decoder, Limits};
 
 /// Bytes of a manifest at the most.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+
+/// Why the files of Redis cannot be listed.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // the messages document the variants
+pub enum FilesError {
+    #[error("there is no dump.rdb, no appendonlydir and no manifest of one in {}. Nothing was changed", .0.display())]
+    NotFound(PathBuf),
+    #[error("cannot use the manifest {}: {source}. Nothing was changed", .path.display())]
+    Manifest { path: PathBuf, source: ManifestError },
+}
+
+/// Why the manifest of an append-only file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // the messages document the variants
+pub enum ManifestError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("it is too long to be one")]
+    TooLong,
+    #[error("line {0} is none of a manifest")]
+    Syntax(usize),
+    #[error("it names {}, which is missing", .0.display())]
+    MissingFile(PathBuf),
+    #[error("it names no file")]
+    Empty,
+}
 
 /// What Redis's settings call its files.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,15 +76,11 @@ impl Files {
     ///
     /// # Errors
     /// A sentence: there is nothing, or it can't be read.
-    pub fn named(path: &Path) -> Result<Self, String> {
+    pub fn named(path: &Path) -> Result<Self, FilesError> {
         let is_named = |end: &str| path.extension().is_some_and(|own| own == end);
         if path.is_dir() {
-            return Self::within(path, &Names::default())?.ok_or_else(|| {
-                format!(
-                    "there is no dump.rdb, no appendonlydir and no manifest of one in {}. Nothing was changed",
-                    path.display()
-                )
-            });
+            return Self::within(path, &Names::default())?
+                .ok_or_else(|| FilesError::NotFound(path.into()));
         }
         if is_named("manifest") {
             return manifest(path);
@@ -90,7 +113,7 @@ impl Files {
     ///
     /// # Errors
     /// A sentence: a manifest can't be read, or names files that are missing.
-    pub fn within(folder: &Path, names: &Names) -> Result<Option<Self>, String> {
+    pub fn within(folder: &Path, names: &Names) -> Result<Option<Self>, FilesError> {
         let rdb = Some(folder.join(&names.rdb)).filter(|path| path.is_file());
         let (rdb, aof) = (rdb.map(|path| Self::rdb(&path)), Self::append_only(folder, names)?);
         let (Some(rdb), Some(aof)) = (&rdb, &aof) else { return Ok(rdb.or(aof)) };
@@ -104,7 +127,7 @@ impl Files {
     ///
     /// # Errors
     /// A sentence: its manifest can't be read, or names files that are missing.
-    pub fn append_only(folder: &Path, names: &Names) -> Result<Option<Self>, String> {
+    pub fn append_only(folder: &Path, names: &Names) -> Result<Option<Self>, FilesError> {
         let manifest_name = format!("{}.manifest", names.aof);
         let (inner, alone) = (folder.join(&names.folder), folder.join(&manifest_name));
         let path = inner.join(manifest_name);
@@ -132,26 +155,23 @@ pub fn written_at(path: &Path) -> u64 {
     time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |since| since.as_secs())
 }
 
+fn manifest(path: &Path) -> Result<Files, FilesError> {
+    read_manifest(path).map_err(|source| FilesError::Manifest { path: path.into(), source })
+}
+
 /// The files that a manifest names: `file appendonly.aof.1.base.rdb seq 1 type b`, a line each. Those of type `h` are history.
-fn manifest(path: &Path) -> Result<Files, String> {
-    let cannot = |why: &dyn std::fmt::Display| {
-        format!("cannot use the manifest {}: {why}. Nothing was changed", path.display())
-    };
-    let length = fs::metadata(path).map_err(|error| cannot(&error))?.len();
-    if length > MANIFEST_BYTES_MAX {
-        return Err(cannot(&"it is too long to be one"));
+fn read_manifest(path: &Path) -> Result<Files, ManifestError> {
+    if fs::metadata(path)?.len() > MANIFEST_BYTES_MAX {
+        return Err(ManifestError::TooLong);
     }
-    let text = fs::read(path).map_err(|error| cannot(&error))?;
+    let text = fs::read(path)?;
     let folder = path.parent().unwrap_or_else(|| Path::new("."));
     let (mut base, mut increments) = (None, Vec::new());
     for (at, line) in text.split(|byte| *byte == b'\n').enumerate() {
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
-        let entry = manifest_entry(line);
-        let Some((name, sequence, kind)) = entry else {
-            return Err(cannot(&format!("line {} is none of a manifest", at + 1)));
-        };
+        let (name, sequence, kind) = manifest_entry(line).ok_or(ManifestError::Syntax(at + 1))?;
         let file = folder.join(&name);
         match kind {
             b'b' => base = Some(file),
@@ -163,10 +183,10 @@ fn manifest(path: &Path) -> Result<Files, String> {
     let paths = base.into_iter().chain(increments.into_iter().map(|(_, file)| file));
     let paths: Vec<PathBuf> = paths.collect();
     if let Some(missing) = paths.iter().find(|path| !path.is_file()) {
-        return Err(cannot(&format!("it names {}, which is missing", missing.display())));
+        return Err(ManifestError::MissingFile(missing.clone()));
     }
     if paths.is_empty() {
-        return Err(cannot(&"it names no file"));
+        return Err(ManifestError::Empty);
     }
     Ok(Files::commands(path, paths))
 }
@@ -230,7 +250,7 @@ mod tests {
         folder(|folder| {
             let inner = folder.join("appendonlydir");
             let within = || Files::within(folder, &Names::default());
-            assert_eq!(within(), Ok(None));
+            assert!(matches!(within(), Ok(None)));
             for (name, at) in [("base", 1), ("1", 2), ("2", 7), ("old", 9)] {
                 put(&inner.join(name), b"", at);
             }

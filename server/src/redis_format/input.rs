@@ -2,7 +2,6 @@
 //! announced.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::io::{self, Read};
 
 use steadfast_core::rdb::crc64;
@@ -13,14 +12,16 @@ const BUFFER_BYTES: usize = 64 << 10;
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// Why reading ended.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// There are no more bytes, and should be.
+    #[error("it ends too early, after {at} bytes")]
     Ended {
         /// How many there were.
         at: u64,
     },
     /// These bytes are not what they should be.
+    #[error("it is damaged at byte {at}: {why}")]
     Damaged {
         /// Where.
         at: u64,
@@ -28,23 +29,12 @@ pub enum ReadError {
         why: Cow<'static, str>,
     },
     /// The file may be intact, but has something that this release can't read or skip. The text names it.
+    #[error("this release does not support {0}")]
     Unsupported(String),
     /// The system's reason.
-    Io(io::Error),
+    #[error("it can't be read: {0}")]
+    Io(#[source] io::Error),
 }
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Ended { at } => write!(f, "it ends too early, after {at} bytes"),
-            Self::Damaged { at, why } => write!(f, "it is damaged at byte {at}: {why}"),
-            Self::Unsupported(what) => write!(f, "this release does not support {what}"),
-            Self::Io(error) => write!(f, "it can't be read: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for ReadError {}
 
 /// See the file's head.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ mod write;
 
 pub use aof::next_command;
 pub use convert::convert_payload;
-pub use folder::{Files, Names, written_at};
+pub use folder::{Files, FilesError, Names, written_at};
 pub use from_snapshot::Converter;
 pub use input::{Input, ReadError};
 pub use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};

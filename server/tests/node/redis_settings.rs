@@ -17,7 +17,9 @@ const DEFAULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis-7.4/def
 
 fn parse(arguments: &[&str]) -> Result<Config, String> {
     let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
-    Config::start(&arguments, &|_| None).map(|started| started.config)
+    Config::start(&arguments, &|_| None)
+        .map(|started| started.config)
+        .map_err(|error| error.to_string())
 }
 
 /// The value of a setting after a start with these arguments.

@@ -96,7 +96,7 @@ fn files_that_are_no_good_are_named() {
         (TlsSettings { certificate: good.key.clone(), ..good.clone() }, "no certificate in it"),
         (TlsSettings { key: other.key, ..good }, "--tls-key-file"),
     ] {
-        let refused = Credentials::new(&files).err().expect("it can't be used");
+        let refused = Credentials::new(&files).err().expect("it can't be used").to_string();
         assert!(refused.contains(named) && refused.contains("Nothing was changed"), "{refused}");
     }
 }

@@ -19,7 +19,7 @@ pub(crate) use self::set::{Reconfigure, spawn};
 use super::SharedShell;
 use super::connection::ConnectionSet;
 use crate::client::session::{Address, Ends};
-use crate::config::{Config, TlsSettings, address};
+use crate::config::{Config, TlsError, TlsSettings, address};
 use crate::errors::RunError;
 
 /// Pause after `accept` failed (no file descriptors), so that the loop does not spin.
@@ -66,7 +66,7 @@ pub trait Listeners: Net {
     ///
     /// # Errors
     /// A sentence that says what is wrong with them. What was in force still is.
-    fn read_tls(&self, _settings: &TlsSettings) -> Result<Renewal, String> {
+    fn read_tls(&self, _settings: &TlsSettings) -> Result<Renewal, TlsError> {
         Ok(Box::new(|| ()))
     }
     /// Returns a function that accepts connections of `listener` while a script blocks the event loop.

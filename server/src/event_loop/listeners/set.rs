@@ -13,7 +13,7 @@ use steadfast_replication::ports::Clock;
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
 
 use super::{Endpoint, Entrance, Listeners, Renewal, accept, is_missing};
-use crate::config::{Config, address};
+use crate::config::{Config, TlsError, address};
 use crate::event_loop::busy::Busy;
 use crate::event_loop::connection::ConnectionSet;
 use crate::event_loop::{SharedShell, Shell};
@@ -37,7 +37,7 @@ impl Reconfigure for () {}
 #[derive(Debug)]
 pub enum ListenError {
     /// The certificates cannot be used.
-    Tls(String),
+    Tls(TlsError),
     /// The node cannot listen at the `address` that `setting` asks for.
     Bind {
         /// The name of the setting.
@@ -84,7 +84,7 @@ impl ListenError {
 impl fmt::Display for ListenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tls(why) => f.write_str(why),
+            Self::Tls(why) => why.fmt(f),
             Self::Bind { address, source, .. } => {
                 write!(f, "cannot listen for clients on {address}: {source}")
             }

@@ -7,7 +7,6 @@
 //! `rustls` does it: a TLS that is safe by its defaults, kept up and audited. Of its two cryptographic backends `ring` is used, which
 //! needs nothing to be built with that Lua does not need as well.
 
-use std::fmt;
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -30,7 +29,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::acceptor::Handshake;
 use super::verifier::ClientCertificates;
-use crate::config::{AuthClients, TlsSettings};
+use crate::config::{AuthClients, TlsError, TlsSettings};
 
 /// How often files are looked at. What has changed is read once it was the same at two looks: a certificate may be there, and its key not.
 const LOOK: Duration = Duration::from_secs(2);
@@ -78,7 +77,7 @@ impl Credentials {
     ///
     /// # Errors
     /// A sentence that names the file that can't be used.
-    pub fn new(settings: &TlsSettings) -> Result<Self, String> {
+    pub fn new(settings: &TlsSettings) -> Result<Self, TlsError> {
         let (handshakes, asked) = mpsc::unbounded_channel();
         let credentials = Self { held: Arc::default(), handshakes };
         credentials.read(settings)?();
@@ -89,7 +88,7 @@ impl Credentials {
                 let tend = move || runtime.block_on(tend(&held, asked));
                 std::thread::Builder::new().name("steadfast-tls".to_owned()).spawn(tend)
             });
-            began.map_err(|error| format!("cannot start the thread steadfast-tls: {error}"))?;
+            began.map_err(TlsError::Thread)?;
         }
         Ok(credentials)
     }
@@ -98,7 +97,7 @@ impl Credentials {
     ///
     /// # Errors
     /// As `new`.
-    pub fn read(&self, settings: &TlsSettings) -> Result<Box<dyn FnOnce()>, String> {
+    pub fn read(&self, settings: &TlsSettings) -> Result<Box<dyn FnOnce()>, TlsError> {
         let (held, new) = (Arc::clone(&self.held), Held::read(settings)?);
         Ok(Box::new(move || *lock(&held) = new))
     }
@@ -179,13 +178,15 @@ fn files_in(directory: &str) -> std::io::Result<Vec<PathBuf>> {
 }
 
 /// What is wrong with a file.
-fn unusable(flag: &str, path: &str, why: impl fmt::Display) -> String {
-    format!(
-        "cannot use --{flag} {path}: {why}. Nothing was changed. Give a file in PEM form that this process may read"
-    )
+fn unusable(
+    flag: &'static str,
+    path: &str,
+    why: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+) -> TlsError {
+    TlsError::File { flag, path: path.to_owned(), source: why.into() }
 }
 
-fn certificates(flag: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(flag: &'static str, path: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read = CertificateDer::pem_file_iter(path);
     let read = read.and_then(Iterator::collect::<Result<Vec<_>, _>>);
     match read {
@@ -204,20 +205,21 @@ fn is_encrypted(pem: &str) -> bool {
 
 /// A certificate with its key. `flags` say which files they are in.
 fn identity(
-    flags: [&str; 2],
+    flags: [&'static str; 2],
     [certificate, key]: [&str; 2],
-) -> Result<Arc<SingleCertAndKey>, String> {
+) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let chain = certificates(flags[0], certificate)?;
-    let wrong = |why: &dyn fmt::Display| unusable(flags[1], key, why);
     if fs::read_to_string(key).is_ok_and(|text| is_encrypted(&text)) {
-        return Err(wrong(&ENCRYPTED_KEY));
+        return Err(unusable(flags[1], key, ENCRYPTED_KEY));
     }
-    let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(&error))?;
-    let signs = ring::sign::any_supported_type(&secret).map_err(|error| wrong(&error))?;
+    let secret =
+        PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(flags[1], key, error))?;
+    let signs =
+        ring::sign::any_supported_type(&secret).map_err(|error| unusable(flags[1], key, error))?;
     let certified = CertifiedKey::new(chain, signs);
     match certified.keys_match() {
         Err(Error::InconsistentKeys(_)) => {
-            Err(wrong(&format!("it is not the key of {certificate}")))
+            Err(unusable(flags[1], key, format!("it is not the key of {certificate}")))
         }
         // Others may take what this library does not read: certificates of X.509's first version.
         Ok(()) | Err(Error::InvalidCertificate(CertificateError::Other(_))) => {
@@ -230,10 +232,10 @@ fn identity(
 /// The authorities that are trusted, and their certificates.
 type Authorities = (Arc<RootCertStore>, Vec<CertificateDer<'static>>);
 
-fn authorities(settings: &TlsSettings) -> Result<Authorities, String> {
+fn authorities(settings: &TlsSettings) -> Result<Authorities, TlsError> {
     let TlsSettings { authority, authorities, .. } = settings;
     let (mut roots, mut all) = (RootCertStore::empty(), Vec::new());
-    let mut add = |flag, path: &str| -> Result<(), String> {
+    let mut add = |flag, path: &str| -> Result<(), TlsError> {
         for root in certificates(flag, path)? {
             roots.add(root.clone()).map_err(|error| unusable(flag, path, error))?;
             all.push(root);
@@ -254,7 +256,7 @@ fn authorities(settings: &TlsSettings) -> Result<Authorities, String> {
 }
 
 impl Held {
-    fn read(settings: &TlsSettings) -> Result<Self, String> {
+    fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
         let files = stamps(settings); // first: what changes while they are read is read again
         settings.validate()?;
         let tls = if settings.is_used() { Tls::read(settings)? } else { Tls::default() };
@@ -263,7 +265,7 @@ impl Held {
 }
 
 impl Tls {
-    fn read(settings: &TlsSettings) -> Result<Self, String> {
+    fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
         let own = [settings.certificate.as_str(), &settings.key];
         let own = identity(["tls-cert-file", "tls-key-file"], own)?;
         let mut tls = Self::default();
@@ -307,7 +309,10 @@ impl ProducesTickets for Tickets {
 
 const VERSIONS: &str = "the backend knows the versions of TLS that are safe";
 
-fn with_clients(settings: &TlsSettings, own: Arc<SingleCertAndKey>) -> Result<TlsAcceptor, String> {
+fn with_clients(
+    settings: &TlsSettings,
+    own: Arc<SingleCertAndKey>,
+) -> Result<TlsAcceptor, TlsError> {
     let provider = Arc::new(ring::default_provider());
     let versions: [(&str, &'static SupportedProtocolVersion); 2] =
         [("TLSv1.3", &version::TLS13), ("TLSv1.2", &version::TLS12)];
@@ -315,7 +320,7 @@ fn with_clients(settings: &TlsSettings, own: Arc<SingleCertAndKey>) -> Result<Tl
     let allowed: Vec<_> = allowed.map(|(_, version)| version).collect();
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&allowed)
-        .map_err(|error| format!("cannot use --tls-protocols {}: {error}", settings.protocols))?;
+        .map_err(|source| TlsError::Protocols { protocols: settings.protocols.clone(), source })?;
     let builder = if settings.auth_clients == AuthClients::No {
         builder.with_no_client_auth()
     } else {
@@ -325,9 +330,9 @@ fn with_clients(settings: &TlsSettings, own: Arc<SingleCertAndKey>) -> Result<Tl
             AuthClients::Optional => verifier.allow_unauthenticated(),
             AuthClients::Yes | AuthClients::No => verifier,
         };
-        let no_authority =
-            |error: &dyn fmt::Display| unusable("tls-ca-cert-file", &settings.authority, error);
-        let usual = verifier.build().map_err(|error| no_authority(&error))?;
+        let usual = verifier
+            .build()
+            .map_err(|error| unusable("tls-ca-cert-file", &settings.authority, error))?;
         builder.with_client_cert_verifier(Arc::new(ClientCertificates::new(usual, all)))
     };
     let mut server = builder.with_cert_resolver(own);
@@ -336,8 +341,7 @@ fn with_clients(settings: &TlsSettings, own: Arc<SingleCertAndKey>) -> Result<Tl
         // Keys make tickets for so long, and read them for twice that.
         let seconds = u32::try_from(settings.resumes_within.as_secs() / 2).unwrap_or(u32::MAX);
         let tickets = TicketRotator::new(seconds.max(1), || Ok(Box::new(Tickets::new()?)));
-        server.ticketer =
-            Arc::new(tickets.map_err(|error| format!("cannot make keys for TLS: {error}"))?);
+        server.ticketer = Arc::new(tickets.map_err(TlsError::TicketKeys)?);
     } else {
         server.send_tls13_tickets = 0;
         server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -348,14 +352,14 @@ fn with_clients(settings: &TlsSettings, own: Arc<SingleCertAndKey>) -> Result<Tl
 fn with_nodes(
     settings: &TlsSettings,
     own: Arc<SingleCertAndKey>,
-) -> Result<(TlsAcceptor, TlsConnector), String> {
+) -> Result<(TlsAcceptor, TlsConnector), TlsError> {
     let provider = Arc::new(ring::default_provider());
     let (roots, _) = authorities(settings)?;
     let verifier =
         WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
     let verifier = verifier.build();
-    let verifier = verifier
-        .map_err(|error| unusable("tls-ca-cert-file", &settings.authority, error.to_string()))?;
+    let verifier =
+        verifier.map_err(|error| unusable("tls-ca-cert-file", &settings.authority, error))?;
     let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .expect(VERSIONS)
