@@ -66,9 +66,8 @@ impl CommandLine {
     pub(crate) fn manual(of: Option<Page>) -> Vec<u8> {
         let mut command = Self::described();
         if let Some(page) = of {
-            let name = page.to_possible_value().map(|value| value.get_name().to_owned());
-            let name = name.unwrap_or_default();
-            let found = command.find_subcommand(&name).cloned().unwrap_or_default();
+            let name = page.to_possible_value().expect("no page is hidden").get_name().to_owned();
+            let found = command.find_subcommand(&name).expect("each page is a command").clone();
             let title = format!("steadfast-{name}");
             command = found.name(title).bin_name(format!("steadfast {name}"));
         }

@@ -123,8 +123,11 @@ impl Line {
 pub(crate) fn run(what: &Inspected) -> ExitCode {
     let (Inspected::Log { json, .. } | Inspected::Snapshot { json, .. }) = what;
     let mut print = |line: &Line| {
-        let text =
-            if *json { serde_json::to_string(line).unwrap_or_default() } else { line.plain() };
+        let text = if *json {
+            serde_json::to_string(line).expect("a line has only numbers and text")
+        } else {
+            line.plain()
+        };
         println!("{text}");
     };
     let told = match what {

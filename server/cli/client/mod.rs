@@ -93,7 +93,7 @@ pub(crate) fn plain(error: &io::Error) -> String {
         _ => {}
     }
     let text = error.to_string();
-    let text = text.split(" (os error").next().unwrap_or_default();
+    let text = text.split_once(" (os error").map_or(&*text, |(text, _)| text);
     let text = text.strip_prefix("failed to lookup address information: ").unwrap_or(text);
     text.to_owned()
 }

@@ -215,10 +215,9 @@ impl Source {
         let mut input = self.introduce(progress).map_err(Ok)?;
         let answer = ask(&mut input, &["PSYNC", "?", "-1"]).map_err(Ok)?;
         let words: Vec<&str> = answer.split(' ').collect();
-        let &["+FULLRESYNC", id, offset] = &words[..] else {
-            return Err(Ok(Broken::Refused(format!("it answers PSYNC with `{answer}`"))));
-        };
-        let offset = offset.parse().unwrap_or(0);
+        let unexpected = || Ok(Broken::Refused(format!("it answers PSYNC with `{answer}`")));
+        let &["+FULLRESYNC", id, offset] = &words[..] else { return Err(unexpected()) };
+        let offset = offset.parse().map_err(|_| unexpected())?;
         let id = id.to_owned();
         let head = skip_to_line(&mut input).map_err(Ok)?;
         let mark = head.strip_prefix("$EOF:").map(str::to_owned);
@@ -355,7 +354,7 @@ fn expect(input: &mut Input<Link>, words: &[&str]) -> Result<(), Broken> {
     if answer.starts_with('+') {
         return Ok(());
     }
-    let name = words.first().copied().unwrap_or_default();
+    let name = words[0];
     let text = format!("it answers {name} with `{}`", answer.trim_start_matches('-'));
     let is_passing = answer.starts_with("-LOADING");
     Err(if is_passing { Broken::Link(text) } else { Broken::Refused(text) })

@@ -113,7 +113,7 @@ impl<'a> Inputs<'a> {
     /// The stamp with the latest log time in any directory.
     pub(super) fn newest_stamp(&self) -> Stamp {
         let stamps = self.all.iter().map(|input| input.log.newest_stamp());
-        stamps.max_by_key(|stamp| stamp.time).unwrap_or_default()
+        stamps.max_by_key(|stamp| stamp.time).expect("there is at least one input")
     }
 
     /// Why the whole log of the source may lack acknowledged writes; empty if it cannot.

@@ -19,7 +19,7 @@ pub(super) fn check(output: &Path, inputs: &[PathBuf]) -> Result<(), RecoverErro
     let unusable = |source| RecoverError::OutputUnusable { output: output.into(), source };
     let absolute = std::path::absolute(output).map_err(unusable)?;
     let existing =
-        absolute.ancestors().find_map(|path| path.canonicalize().ok()).unwrap_or_default();
+        absolute.ancestors().find_map(|path| path.canonicalize().ok()).expect("the root exists");
     let contains = |input: &&PathBuf| input.canonicalize().is_ok_and(|it| existing.starts_with(it));
     if let Some(input) = inputs.iter().find(contains) {
         return Err(RecoverError::OutputInsideInput {

@@ -44,7 +44,7 @@ enum Length {
 
 /// Runs `--rdb` to its end, with redis-cli's words.
 pub(super) fn run(session: &mut Session) -> Result<(), Stop> {
-    let file = session.options.dump.clone().unwrap_or_default();
+    let file = session.options.dump.clone().expect("the option of this mode names the file");
     let (bytes, is_marked) = fetch(session, &file, |length| {
         let shown = file.display();
         match length {
@@ -66,7 +66,7 @@ pub(super) fn run(session: &mut Session) -> Result<(), Stop> {
 
 /// `--functions-rdb`: a file with libraries of functions alone. FUNCTION DUMP has them as they stand there.
 pub(super) fn functions(session: &mut Session) -> Result<(), Stop> {
-    let file = session.options.dump.clone().unwrap_or_default();
+    let file = session.options.dump.clone().expect("the option of this mode names the file");
     let payload = match session.call(&["FUNCTION", "DUMP"])? {
         Frame::Bulk(payload) => payload,
         Frame::Error(text) => {
@@ -74,10 +74,13 @@ pub(super) fn functions(session: &mut Session) -> Result<(), Stop> {
         }
         other => return Err(Stop::failed(format!("the server answers {other:?}"))),
     };
-    let libraries = payload.len().checked_sub(FOOTER_BYTES).and_then(|end| payload.get(..end));
+    let libraries = payload.len().checked_sub(FOOTER_BYTES).map(|end| &payload[..end]);
+    let libraries = libraries.ok_or_else(|| {
+        Stop::failed("the reply to FUNCTION DUMP is too short. No file was written")
+    })?;
     let mut bytes = Vec::new();
     let mut rdb = RdbWriter::new(Reads::Redis70, 0, &mut bytes);
-    rdb.libraries(libraries.unwrap_or_default(), &mut bytes);
+    rdb.libraries(libraries, &mut bytes);
     rdb.end(&mut bytes);
     let count = save(&file, |out| {
         out.write_all(&bytes).map_err(|why| cannot_write(&file, &why)).map(|()| bytes.len() as u64)

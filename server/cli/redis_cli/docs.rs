@@ -46,7 +46,7 @@ impl Docs {
         }
         let mut own = Vec::new();
         encode(&command_docs(), Protocol::Resp3, &mut own);
-        FrameReader::new(&*own).read().map(Self::of).unwrap_or_default()
+        Self::of(FrameReader::new(&*own).read().expect("the encoder writes a whole reply"))
     }
 
     fn of(answer: Frame) -> Self {

@@ -27,7 +27,11 @@ pub(super) struct History {
 impl History {
     /// What was typed before.
     pub(super) fn load(path: Option<PathBuf>) -> Self {
-        let text = path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
+        let (path, text) = match path.as_ref().map(fs::read) {
+            Some(Ok(text)) => (path, text),
+            Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => (path, Vec::new()),
+            _ => (None, Vec::new()), // saving would replace the lines that could not be read
+        };
         let text = String::from_utf8_lossy(&text);
         let lines = text.lines().map(|line| line.trim_end_matches('\r').to_owned()).collect();
         let mut own = Self { path, lines };
@@ -89,6 +93,14 @@ mod tests {
     use steadfast_core::base::quoting::words;
 
     use super::*;
+
+    /// A history file that cannot be read is not replaced, and one that is missing is created.
+    #[test]
+    fn an_unreadable_file_is_left_alone() {
+        let dir = tempfile::tempdir().expect("there is room");
+        assert_eq!(History::load(Some(dir.path().into())).path, None);
+        assert!(History::load(Some(dir.path().join("missing"))).path.is_some());
+    }
 
     #[test]
     fn secrets_are_known() {

@@ -156,8 +156,8 @@ pub(super) fn spectrum(session: &mut Session) -> Result<(), Stop> {
         }
         let mut out = vec!["\x1b[38;5;0m".to_owned()];
         for (count, (_, letter)) in counts.iter().zip(BANDS) {
-            let colour = palette.get((count * (palette.len() - 1)).div_ceil(total));
-            out.push(format!("\x1b[48;5;{}m{letter}", colour.copied().unwrap_or_default()));
+            let colour = palette[(count * (palette.len() - 1)).div_ceil(total)];
+            out.push(format!("\x1b[48;5;{colour}m{letter}"));
         }
         say(out.concat() + "\x1b[0m\n")?;
     }

@@ -1,6 +1,7 @@
 //! One command of the command line, or a script out of a file.
 
 use std::io::Read;
+use std::path::Path;
 
 use super::options::{Input, Options};
 use super::print::say;
@@ -13,10 +14,10 @@ use crate::client::plain;
 pub(super) fn run(mut options: Options) -> Result<(), Stop> {
     let given = std::mem::take(&mut options.words);
     let repeat = options.repeat;
-    if options.script.is_some() {
+    if let Some(path) = options.script.clone() {
         let mut session = Session::new(options);
         session.connect()?;
-        let words = script(&session.options, given)?;
+        let words = script(&path, given)?;
         return session.run(&words, repeat);
     }
     let words = words(&options, given)?;
@@ -56,9 +57,8 @@ fn standard_input() -> Result<Vec<u8>, Stop> {
 }
 
 /// EVAL with the script of a file; a comma stands between keys and arguments.
-fn script(options: &Options, given: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Stop> {
-    let path = options.script.clone().unwrap_or_default();
-    let script = std::fs::read(&path).map_err(|why| {
+fn script(path: &Path, given: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Stop> {
+    let script = std::fs::read(path).map_err(|why| {
         Stop::failed(format!("Can't open file '{}': {}", path.display(), plain(&why)))
     })?;
     let keys = given.iter().position(|word| word == b",").unwrap_or(given.len());

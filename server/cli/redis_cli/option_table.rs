@@ -153,7 +153,7 @@ pub(super) const ROWS: &[Row] = &[
         "interval",
         "Seconds between commands with -r, between the steps of --stat and --scan, and after each 100 steps of --bigkeys and its kin.",
         |it, value| {
-            it.interval = seconds(value).unwrap_or_default();
+            it.interval = seconds(value).unwrap_or_default(); // as atof in redis-cli
             Ok(())
         },
     ),

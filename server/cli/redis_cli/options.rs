@@ -231,9 +231,7 @@ pub(super) fn help() -> Result<(), Stop> {
 /// The options as clap has them, for completions and the manual.
 pub(crate) fn cli_options() -> clap::Command {
     let option = |row: &Row| {
-        let mut own = clap::Arg::new(row.names.first().copied().unwrap_or_default())
-            .help(row.about)
-            .hide(row.about.is_empty());
+        let mut own = clap::Arg::new(row.names[0]).help(row.about).hide(row.about.is_empty());
         for name in row.names {
             own = match name.strip_prefix("--") {
                 Some(long) => own.long(long),

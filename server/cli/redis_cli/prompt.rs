@@ -226,11 +226,11 @@ impl Completer for Assistant {
         at: usize,
         _: &Context<'_>,
     ) -> rustyline::Result<(usize, Vec<String>)> {
-        let typed = line.get(..at).unwrap_or_default();
+        let typed = &line[..at];
         let about = typed.split_at_checked(5);
         let about = about.filter(|(first, _)| first.eq_ignore_ascii_case("help "));
         let from = about.map_or(0, |(_, rest)| typed.len() - rest.trim_start().len());
-        let typed = typed.get(from..).unwrap_or_default();
+        let typed = &typed[from..];
         let groups = self.docs.groups().into_iter().map(|group| format!("@{group}"));
         let groups = groups.filter(|_| about.is_some());
         let names = self.docs.0.iter().map(|entry| entry.name.join(" "));

@@ -25,7 +25,10 @@ pub(super) fn run(session: &mut Session) -> Result<(), Stop> {
             Frame::Error(text) => {
                 return Err(Stop::failed(format!("ERROR: {}", String::from_utf8_lossy(&text))));
             }
-            answer => String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned(),
+            Frame::Bulk(text) | Frame::Verbatim(_, text) => {
+                String::from_utf8_lossy(&text).into_owned()
+            }
+            other => return Err(Stop::failed(format!("the server answers {other:?}"))),
         };
         if line.is_multiple_of(LINES_A_HEAD) {
             say(HEAD)?;

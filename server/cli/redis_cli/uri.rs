@@ -79,7 +79,7 @@ fn decoded(mut text: &[u8]) -> Result<Vec<u8>, Stop> {
             return Err(Stop::failed("Illegal character in URI encoding"));
         };
         out.push((high * 16 + low) as u8);
-        text = text.get(2..).unwrap_or_default();
+        text = &text[2..];
     }
     Ok(out)
 }

@@ -108,7 +108,9 @@ impl Config {
     }
 
     fn shown(&self, name: &str) -> String {
-        named(name).and_then(|directive| directive.show(self)).unwrap_or_default()
+        named(name)
+            .and_then(|directive| directive.show(self))
+            .expect("it is a setting of this node")
     }
 }
 

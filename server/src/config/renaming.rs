@@ -30,7 +30,8 @@ pub(super) fn rename(config: &mut Config, words: &[String]) -> Result<(), ValueE
         return Err(ValueError::Invalid("a command's name has 255 bytes at the most"));
     }
     // What was renamed before goes by its last name.
-    let real = Renamed(&config.renamed).real(name.as_bytes()).unwrap_or_default().to_vec();
+    let real =
+        Renamed(&config.renamed).real(name.as_bytes()).expect("the command is there").to_vec();
     let mut renamed = Vec::new();
     for (old, given) in Renamed(&config.renamed).pairs().filter(|(old, _)| *old != real) {
         let text = |bytes| String::from_utf8_lossy(bytes);

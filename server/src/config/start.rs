@@ -100,9 +100,8 @@ fn unknown(place: &str, name: &str) -> ConfigError {
 
 /// The first characters of a word, as far as they can be the name of a setting.
 fn leading_name(word: &str) -> &str {
-    word.split(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_')
-        .next()
-        .unwrap_or_default()
+    let end = word.find(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_');
+    &word[..end.unwrap_or(word.len())]
 }
 
 /// The arguments of a setting that an error may quote. A mistyped flag, as in `--port 1 -requirepass x`, counts among them with its value.

@@ -270,10 +270,15 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                     self.tally.left_alone += 1;
                     return Ok(());
                 };
-                if let Some(count) = text.strip_prefix(b"databases ") {
-                    return self.raise_databases(count).await;
+                let Some(space) = text.iter().position(|byte| *byte == b' ') else {
+                    self.tally.leave_out("settings without a value".to_owned(), &shortened(&text));
+                    return Ok(());
+                };
+                let (name, value) = (&text[..space], &text[space + 1..]);
+                if name == b"databases" {
+                    return self.raise_databases(value).await;
                 }
-                match shared.take_setting(&text) {
+                match shared.take_setting(name, value) {
                     Some(words) => self.target.send(&words, &mut self.tally).await,
                     None => Ok(()),
                 }
@@ -349,7 +354,10 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     async fn command(&mut self, mut words: Vec<Vec<u8>>) -> Result<(), ImportError> {
-        let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+        let name = words
+            .first()
+            .expect("the reader rejects a command without a name")
+            .to_ascii_uppercase();
         match &*name {
             b"REPLCONF" => return Ok(()), // between a primary and its replicas
             // Now and then while nothing is written: so this node hears from us as well, and does not end the connection (`timeout`).
@@ -538,4 +546,28 @@ fn scanned(reply: Reply<'static>) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
         _ => None,
     };
     Some((cursor.to_vec(), keys.iter().map(key).collect::<Option<_>>()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt, duplex};
+
+    use super::*;
+
+    /// A target that does not count evictions could lose keys unnoticed, and a setting without a value must not be set to nothing.
+    #[test]
+    fn missing_values_are_reported() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("it starts");
+        runtime.block_on(async {
+            let (stream, mut node) = duplex(1024);
+            node.write_all(b"$7\r\n# Stats\r\n").await.expect("the pipe has room");
+            let mut copier = Copier::new(stream, false);
+            assert!(matches!(copier.evicted_keys().await, Err(ImportError::NoEvictionCount)));
+
+            copier.shared = Some(Shared::new(""));
+            let setting = Item::Setting(b"evict-protect-keys".to_vec());
+            copier.take(Step::Item(setting)).await.expect("nothing is sent");
+            assert!(copier.tally.missing().contains("settings without a value"));
+        });
+    }
 }

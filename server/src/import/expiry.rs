@@ -15,7 +15,7 @@ pub(super) const PAYLOAD_BYTES_MAX: usize = 512 << 20;
 /// Puts off the deadlines that a command sets, if they are dates. Spans of time (which only Redis before 6.2 sends) count from when
 /// the command runs, and stay. Answers whether they are deadlines of fields.
 pub(super) fn put_off(words: &mut [Vec<u8>]) -> bool {
-    let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+    let name = words[0].to_ascii_uppercase();
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     match &*name {
         b"PEXPIREAT" => add(words.get_mut(2), PUT_OFF_MS, u64::MAX),

@@ -33,13 +33,10 @@ impl Shared {
         Self { keeps_passwords, ..self }
     }
 
-    /// Takes `name value`; answers what has to be said to the node before keys come.
-    pub(super) fn take_setting(&mut self, text: &[u8]) -> Option<[&'static [u8]; 4]> {
-        let mut words = text.splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec);
-        let (name, value) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        let is_limit = name == LIMIT;
-        self.settings.push((name, value));
-        is_limit.then_some([b"CONFIG", b"SET", LIMIT, b"0"])
+    /// Keeps a setting for the end. Returns a command that must run before the keys arrive, if there is one.
+    pub(super) fn take_setting(&mut self, name: &[u8], value: &[u8]) -> Option<[&'static [u8]; 4]> {
+        self.settings.push((name.to_vec(), value.to_vec()));
+        (name == LIMIT).then_some([b"CONFIG", b"SET", LIMIT, b"0"])
     }
 
     /// Takes `user NAME rules`.
@@ -79,7 +76,8 @@ mod tests {
         for (own, last) in [("", "default on nopass"), ("bob", "bob on (+get ~b)")] {
             let mut shared = Shared::new(own);
             for text in ["maxmemory 5", "maxmemory-policy allkeys-lru", "notify-keyspace-events "] {
-                let said = shared.take_setting(text.as_bytes());
+                let (name, value) = text.split_once(' ').expect("it has a value");
+                let said = shared.take_setting(name.as_bytes(), value.as_bytes());
                 assert_eq!(said.is_some(), text == "maxmemory 5");
             }
             let mut users = vec!["default on nopass", "ann off", "bob on (+get ~b)"];

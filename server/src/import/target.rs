@@ -111,8 +111,7 @@ impl<S: AsyncRead + AsyncWrite> Target<S> {
         words: &[&[u8]],
         tally: &mut Tally,
     ) -> Result<(), ImportError> {
-        let word = |at: usize| words.get(at).copied().unwrap_or_default();
-        let named = if CONTAINERS.contains(&word(0)) { 3 } else { 2 };
+        let named = if CONTAINERS.contains(&words[0]) { 3 } else { 2 };
         let named: Vec<String> = words.iter().take(named).map(|word| shortened(word)).collect();
         self.push(words, Wanted::Outcome(named.join(" ")));
         while self.output.len() - self.sent >= OUTPUT_BYTES || self.underway > UNDERWAY_BYTES_MAX {
@@ -143,7 +142,7 @@ impl<S: AsyncRead + AsyncWrite> Target<S> {
     /// Writes or reads once, whichever can be done first. What is given up in the middle has done nothing.
     pub async fn advance(&mut self, tally: &mut Tally) -> Result<(), ImportError> {
         let has_output = self.sent < self.output.len();
-        let rest = self.output.get(self.sent..).unwrap_or_default();
+        let rest = &self.output[self.sent..];
         self.input.reserve(INPUT_BYTES);
         tokio::select! {
             biased; // replies make room
@@ -168,8 +167,8 @@ impl<S: AsyncRead + AsyncWrite> Target<S> {
 
     fn take_replies(&mut self, tally: &mut Tally) -> Result<(), ImportError> {
         let mut taken = 0;
-        while let Some((reply, length)) = read_reply(self.input.get(taken..).unwrap_or_default())
-            .map_err(|_| ImportError::Protocol)?
+        while let Some((reply, length)) =
+            read_reply(&self.input[taken..]).map_err(|_| ImportError::Protocol)?
         {
             taken += length;
             let Owed { bytes, wanted, until } =
@@ -212,7 +211,7 @@ fn judge(name: &str, error: &[u8], tally: &mut Tally) -> Result<(), ImportError>
             error: text.into_owned(),
         });
     }
-    let command = name.split(' ').next().unwrap_or_default();
+    let command = name.split_once(' ').map_or(name, |(command, _)| command);
     tally.leave_out(format!("{command}, refused with `{text}`"), name);
     Ok(())
 }

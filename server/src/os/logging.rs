@@ -32,8 +32,8 @@ const TIME: &str = "%d %b %Y %H:%M:%S%.3f";
 /// A moment of Unix time, as the log's lines have it.
 pub fn date(seconds: u64) -> String {
     let time = i64::try_from(seconds).ok().and_then(|at| DateTime::from_timestamp(at, 0));
-    let time = time.unwrap_or_default().with_timezone(&Local);
-    time.format("%d %b %Y %H:%M:%S").to_string()
+    let Some(time) = time else { return format!("Unix time {seconds}") }; // an RDB file may state any time
+    time.with_timezone(&Local).format("%d %b %Y %H:%M:%S").to_string()
 }
 
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();

@@ -78,13 +78,13 @@ impl Process for SystemProcess {
     }
 }
 
-/// The fields behind a process's name, which may hold anything.
+/// The fields after a process's name, which may hold anything. All are 0 on a system without /proc.
 struct Stat(Vec<u64>);
 
 impl Stat {
     fn read(path: &str) -> Self {
         let text = fs::read_to_string(path).unwrap_or_default();
-        let fields = text.rsplit(") ").next().unwrap_or_default();
+        let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields);
         Self(fields.split_ascii_whitespace().map(|field| field.parse().unwrap_or(0)).collect())
     }
 

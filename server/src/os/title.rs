@@ -16,7 +16,8 @@ const ARG_START_FIELD: usize = 45;
 pub fn set_process_title(title: &str) -> io::Result<()> {
     let stat = fs::read("/proc/self/stat")?;
     let stat = String::from_utf8_lossy(&stat);
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_ascii_whitespace();
+    let (_, fields) = stat.rsplit_once(')').ok_or(io::ErrorKind::InvalidData)?;
+    let fields = fields.split_ascii_whitespace();
     let mut addresses = fields.skip(ARG_START_FIELD).map_while(|field| field.parse::<u64>().ok());
     let range = addresses.next().zip(addresses.next()).filter(|(start, end)| start < end);
     let (start, end) = range.ok_or(io::ErrorKind::Unsupported)?;

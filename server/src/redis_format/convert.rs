@@ -59,7 +59,7 @@ pub(super) fn read_value<R: Read>(
             found = walk.value(kind)?;
         }
     }
-    let mut payload = walk.kept.unwrap_or_default();
+    let mut payload = walk.kept.unwrap_or_default(); // a module value keeps no bytes
     finish(&mut payload, version.0.min(VERSION_READ_MAX));
     Ok(found.map(|kind| ReadValue { kind, payload, has_lost_producers }))
 }

@@ -100,7 +100,7 @@ impl<R: Read> Input<R> {
                 Err(error) => return Err(ReadError::Io(error)),
             }
         }
-        Ok(self.buffer.get(self.start..self.end).unwrap_or_default())
+        Ok(&self.buffer[self.start..self.end])
     }
 
     /// The next byte, which is not taken; none at the end.
@@ -119,9 +119,8 @@ impl<R: Read> Input<R> {
             return Err(ReadError::Ended { at });
         }
         let length = usize::try_from(length).unwrap_or(usize::MAX).min(there.len());
-        let piece = there.get(..length).unwrap_or_default();
+        let piece = &self.buffer[self.start..self.start + length];
         visit(piece);
-        let piece = self.buffer.get(self.start..self.start + length).unwrap_or_default();
         self.sum = crc64(self.sum, piece);
         self.start += length;
         self.at += length as u64;

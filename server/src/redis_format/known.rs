@@ -128,9 +128,12 @@ impl Line {
     }
 
     fn text(&self) -> String {
-        let status = STATUS_NAMES.iter().find(|(_, status)| *status == self.status);
+        let (status, _) = STATUS_NAMES
+            .iter()
+            .find(|(_, status)| *status == self.status)
+            .expect("every status has a name");
         let Fingerprint { length, checksum } = self.fingerprint;
-        format!("{} {length} {checksum:016x} {}\n", status.map_or("", |(name, _)| name), self.name)
+        format!("{status} {length} {checksum:016x} {}\n", self.name)
     }
 }
 
@@ -147,7 +150,16 @@ pub struct KnownFiles {
 impl KnownFiles {
     /// Reads the list. One that is missing or unreadable is empty, so that at worst the operator is asked about a file again.
     pub fn read(dir: &Path, handle: Option<File>) -> Self {
-        let text = fs::read_to_string(dir.join(LIST)).unwrap_or_default();
+        let path = dir.join(LIST);
+        let text = fs::read_to_string(&path).unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(
+                    "cannot read {}: {error}. The node treats all RDB files as unknown",
+                    path.display()
+                );
+            }
+            String::new()
+        });
         Self { dir: dir.to_owned(), handle, lines: text.lines().filter_map(Line::parse).collect() }
     }
 

@@ -255,7 +255,7 @@ impl<'a, R: Read> RdbReader<'a, R> {
 
 /// Whether a payload is a collection without elements. Bugs of old Redis releases have written some, and Redis skips them when it loads.
 fn is_empty_collection(payload: &[u8]) -> bool {
-    let value = payload.get(..payload.len().saturating_sub(FOOTER_BYTES)).unwrap_or_default();
+    let value = &payload[..payload.len().saturating_sub(FOOTER_BYTES)];
     matches!(
         value,
         [1..=5 | 14 | 18, 0]

@@ -141,7 +141,7 @@ impl<R: Read> Walk<'_, R> {
     pub(super) fn text(&mut self) -> Result<Vec<u8>, ReadError> {
         let mut walk = Walk { input: &mut *self.input, kept: Some(Vec::new()) };
         walk.string()?;
-        let packed = walk.kept.unwrap_or_default();
+        let packed = walk.kept.expect("only a module value stops keeping bytes");
         let unpacked = steadfast_core::rdb::unpack(&packed);
         unpacked.ok_or_else(|| self.input.damaged("a string that can't be unpacked"))
     }

@@ -219,14 +219,14 @@ impl Decoder {
     }
 
     fn inline(&mut self, input: &[u8]) -> Decoded {
-        let head = input.get(..input.len().min(LINE_BYTES_MAX + 1)).unwrap_or_default();
+        let head = &input[..input.len().min(LINE_BYTES_MAX + 1)];
         let Some(end) = head.iter().position(|byte| *byte == b'\n') else {
             if input.len() > LINE_BYTES_MAX {
                 return error("ERR Protocol error: too big inline request");
             }
             return Decoded::NeedMore;
         };
-        let line = head.get(..end).unwrap_or_default();
+        let line = &head[..end];
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         if quoting::split(line, &mut self.unquoted, &mut self.words).is_none() {
             return error("ERR Protocol error: unbalanced quotes in request");

@@ -30,7 +30,7 @@ impl Discard {
     pub(crate) fn skip(&mut self, input: &[u8]) -> Result<usize, ReplyError> {
         let mut at = 0;
         loop {
-            let rest = input.get(at..).unwrap_or_default();
+            let rest = &input[at..];
             let (skipped, next) = match *self {
                 Self::Multibulk { bytes: 0, arguments: 0 } => (0, Self::Done),
                 Self::Done => return Ok(at),
