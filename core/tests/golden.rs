@@ -241,7 +241,7 @@ impl Golden {
         let mut batch = Vec::new();
         push_command(&mut batch, client, NO_LIMIT, db, argv);
         let logged = self.apply(client, &batch);
-        let is_read = resolve(argv).is_ok_and(|spec| spec.reader(argv).is_some());
+        let is_read = resolve(argv).is_ok_and(|spec| spec.handler.reader(argv).is_some());
         if is_read {
             let read = |world: &World| {
                 let clock = UnixMillis(self.world.now);

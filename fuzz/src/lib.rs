@@ -10,7 +10,6 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::rdb::FOOTER_BYTES;
-use steadfast_core::state::settings::Settings;
 use steadfast_replication::storage::recover_from_bytes;
 use steadfast_server::redis_format::{Input, Item, RdbReader, next_command};
 use steadfast_server::replica::sandbox::LuaSurroundings;
@@ -172,7 +171,7 @@ pub fn examples(target: &str) -> Vec<Vec<u8>> {
         &[(1, vec![b"APPEND".to_vec(), b"k".to_vec(), b"x".to_vec()])],
     );
     let ops = [
-        entry::encode_bootstrap(9, [1, 2], &Settings::default()),
+        entry::encode_bootstrap(9, [1, 2], &[], &[]),
         entry::encode_register(1, 1, ""),
         entry::encode_parcel(1, 1, 1, Part::Whole, &batch),
         entry::encode_tick(),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb;
 use steadfast_core::base::canary::{Canary, is_planted};
-use steadfast_core::machine::DIGEST_VERSION;
+use steadfast_core::entry::DIGEST_VERSION;
 
 use crate::membership::voters::Electorate;
 use crate::membership::{Membership, Roster};
@@ -270,7 +270,7 @@ pub struct StateDigest {
     /// Lower half.
     #[prost(fixed64, tag = "3")]
     pub low: u64,
-    /// How it was formed (`steadfast_core::machine::DIGEST_VERSION`). Those of different releases may not be comparable.
+    /// How it was formed (`steadfast_core::entry::DIGEST_VERSION`). Those of different releases may not be comparable.
     #[prost(uint32, tag = "4")]
     pub version: u32,
     /// The kind of report: 0 a digest, 1 a query, 2 a decision, 3 a divergence (`ReportKind`).

@@ -1,6 +1,8 @@
 //! Commands with extreme sizes, counts and offsets, and large values for them to work on.
 
-use steadfast_core::commands::{CommandSpec, Group, group_of};
+use steadfast_core::commands::TABLE;
+use steadfast_core::spec::{CommandSpec, Group};
+use steadfast_core::txn::Handler;
 
 use crate::grammar::{Slot, repeating_sentence};
 use crate::words::fill;
@@ -58,14 +60,14 @@ pub fn large_data(elements: usize, bytes: usize) -> Vec<Words> {
 /// A call of `spec` on the keys of [`large_data`]. Repeatable arguments occur up to `repeats` times, and one argument may be `bytes` long.
 pub fn extreme_call(
     dice: &mut Dice<'_>,
-    spec: &'static CommandSpec,
+    spec: &'static CommandSpec<Handler>,
     repeats: usize,
     bytes: usize,
 ) -> Words {
     // `fill` removes most GET patterns of SORT, one by one.
     let most = if spec.name.starts_with("SORT") { 8 } else { repeats };
     let times = [0, 0, 1, 4, most][dice.below(5)];
-    let mut slots = repeating_sentence(dice, spec.docs.syntax, times);
+    let mut slots = repeating_sentence(dice, spec.syntax, times);
     // `fill` has no names of functions.
     for slot in slots.iter_mut().filter(|slot| **slot == Slot::Value("function")) {
         *slot = Slot::Value("sha1");
@@ -73,7 +75,7 @@ pub fn extreme_call(
     let mut arguments = fill(dice, spec, &mut slots);
     let long_at = dice.one_in(4).then(|| dice.below(slots.len().max(1)));
     let has = |option| slots.contains(&Slot::Option(option));
-    let (lowest, highest) = match group_of(spec.name) {
+    let (lowest, highest) = match TABLE.group_of(spec.name) {
         Some(Group::Stream) => ("-", "+"),
         _ if has("BYLEX") || spec.name.contains("LEX") => ("-", "+"),
         _ if has("BYSCORE") || spec.name.contains("BYSCORE") => ("-inf", "+inf"),
@@ -115,8 +117,8 @@ pub fn extreme_call(
 }
 
 /// The type of the keys that a command works on. A command of any other group gets keys of any type.
-fn kind_of(dice: &mut Dice<'_>, spec: &CommandSpec) -> &'static str {
-    match group_of(spec.name) {
+fn kind_of(dice: &mut Dice<'_>, spec: &CommandSpec<Handler>) -> &'static str {
+    match TABLE.group_of(spec.name) {
         Some(Group::String | Group::Bitmap) => "string",
         Some(Group::HyperLogLog) => "sketch",
         Some(Group::List) => "list",

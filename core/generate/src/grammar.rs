@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::str::SplitWhitespace;
 
-use steadfast_core::commands::CommandSpec;
+use steadfast_core::spec::CommandSpec;
+use steadfast_core::txn::Handler;
 
 use crate::Dice;
 
@@ -83,8 +84,8 @@ fn parse(syntax: &'static str) -> Part {
 }
 
 /// The options of a command: the words of its syntax that stand for themselves.
-pub fn options(spec: &CommandSpec) -> BTreeSet<&'static str> {
-    let tokens = Reader::new(spec.docs.syntax).0;
+pub fn options(spec: &CommandSpec<Handler>) -> BTreeSet<&'static str> {
+    let tokens = Reader::new(spec.syntax).0;
     tokens.filter(|token| token.bytes().all(|byte| byte.is_ascii_uppercase())).collect()
 }
 

@@ -1,6 +1,8 @@
 //! Names of keys that say what is kept there, so that most commands find what they are for, and some names where all types meet.
 
-use steadfast_core::commands::{CommandSpec, Group};
+use steadfast_core::commands::TABLE;
+use steadfast_core::spec::{CommandSpec, Group};
+use steadfast_core::txn::Handler;
 
 use crate::Dice;
 
@@ -67,11 +69,8 @@ impl Class {
     }
 
     /// The class of the keys that a command is for. `by_member` says that it asks for a range of members.
-    pub(crate) fn of(dice: &mut Dice<'_>, spec: &CommandSpec, by_member: bool) -> Self {
-        let group = steadfast_core::commands::FAMILIES
-            .iter()
-            .find(|family| family.commands.iter().any(|own| own.name == spec.name))
-            .map_or(Group::Generic, |family| family.group);
+    pub(crate) fn of(dice: &mut Dice<'_>, spec: &CommandSpec<Handler>, by_member: bool) -> Self {
+        let group = TABLE.group_of(spec.name).expect("the command is in the table");
         let choices: &[Self] = match (group, spec.name) {
             (_, "SORT" | "SORT_RO") => &[Self::List, Self::List, Self::Set, Self::Sorted],
             (Group::String, "INCR" | "DECR" | "INCRBY" | "DECRBY") => &[Self::Number],

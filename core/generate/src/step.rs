@@ -1,7 +1,9 @@
 //! Steps of a stream: which command, in which database, alone, in a transaction or in a script.
 
-use steadfast_core::commands::{CommandSpec, FAMILIES, Flags, lookup, resolve};
+use steadfast_core::commands::{FAMILIES, lookup, resolve};
 use steadfast_core::script::sha1_hex;
+use steadfast_core::spec::{CommandSpec, Flags};
+use steadfast_core::txn::Handler;
 
 use crate::grammar::{Slot, sentence};
 use crate::words::fill;
@@ -37,8 +39,8 @@ const NEWER_OPTIONS: &[(&str, &[&str])] = &[
 
 /// Whether Redis 7.4 has a command, which judges ours. What began with a 0 is of a module. Not judged are deadlines of fields either, which
 /// came with 7.4: there a field that has ended counts until somebody has looked for it.
-pub fn is_judged(spec: &CommandSpec) -> bool {
-    !["7.4", "8.", "9.", "0."].iter().any(|newer| spec.docs.since.starts_with(newer))
+pub fn is_judged(spec: &CommandSpec<Handler>) -> bool {
+    !["7.4", "8.", "9.", "0."].iter().any(|newer| spec.since.starts_with(newer))
 }
 
 /// Whether a command is drawn that Redis 7.4 judges; with an option, whether that is. The option `""` stands for the command itself.
@@ -74,7 +76,7 @@ fn is_alone(name: &str) -> bool {
 #[derive(Clone, Debug)]
 pub struct Call {
     /// Its entry in the table.
-    pub spec: &'static CommandSpec,
+    pub spec: &'static CommandSpec<Handler>,
     /// Its words.
     pub argv: Words,
     /// The options among them.
@@ -108,7 +110,7 @@ fn weight(name: &str) -> usize {
 }
 
 /// Every command that is drawn, as often as it should be.
-fn draw(dice: &mut Dice<'_>) -> &'static CommandSpec {
+fn draw(dice: &mut Dice<'_>) -> &'static CommandSpec<Handler> {
     let all = FAMILIES.iter().flat_map(|family| family.commands);
     let dealt = all.filter(|spec| dice.deals(spec.name, ""));
     let dealt: Vec<_> = dealt.map(|spec| (spec, weight(spec.name))).collect();
@@ -134,7 +136,7 @@ pub fn step(dice: &mut Dice<'_>) -> Step {
         _ if dice.one_in(6) => dice.below(usize::from(DATABASES)) as u16,
         _ => 0,
     };
-    let may_wait = first.spec.flags.has(Flags::BLOCKING);
+    let may_wait = first.spec.flags.contains(Flags::BLOCKING);
     if !may_join(&first) || !(may_wait || dice.one_in(20)) {
         return Step::Ask(db, first);
     }
@@ -156,11 +158,11 @@ fn any_call(dice: &mut Dice<'_>) -> Call {
 }
 
 /// A call of this command: mostly as it should be, now and then with a word too few or too many.
-pub fn call(dice: &mut Dice<'_>, spec: &'static CommandSpec) -> Call {
+pub fn call(dice: &mut Dice<'_>, spec: &'static CommandSpec<Handler>) -> Call {
     if spec.name.starts_with("EVAL") || spec.name.starts_with("FCALL") {
         return eval(dice, spec);
     }
-    let mut slots = sentence(dice, spec.docs.syntax);
+    let mut slots = sentence(dice, spec.syntax);
     let mut lacks_option = false; // then its operand goes, too
     slots.retain(|slot| match slot {
         Slot::Option(word) => {
@@ -188,13 +190,13 @@ pub fn call(dice: &mut Dice<'_>, spec: &'static CommandSpec) -> Call {
 }
 
 /// A script, by its body or its digest; or a function.
-fn eval(dice: &mut Dice<'_>, spec: &'static CommandSpec) -> Call {
+fn eval(dice: &mut Dice<'_>, spec: &'static CommandSpec<Handler>) -> Call {
     let only_reads = spec.name.ends_with("_RO");
     let (mut body, mut inner, mut args) = (lua::script(dice), None, Vec::new());
     if !dice.one_in(3) {
         let call = loop {
             let call = any_call(dice);
-            let fits = !only_reads || !call.spec.is_write();
+            let fits = !only_reads || !call.spec.handler.is_write();
             if call.inner.is_none() && !is_alone(call.spec.name) && (fits || dice.one_in(20)) {
                 break call;
             }

@@ -1,8 +1,10 @@
 //! What stands for the values of a syntax: `key`, `member`, `seconds`. A word that no line here knows ends the test that draws it.
 
 use steadfast_core::base::key_hash::SLOTS;
-use steadfast_core::commands::{CommandSpec, Group, group_of};
+use steadfast_core::commands::TABLE;
 use steadfast_core::script::sha1_hex;
+use steadfast_core::spec::{CommandSpec, Group};
+use steadfast_core::txn::Handler;
 
 use crate::grammar::Slot;
 use crate::keys::Class;
@@ -101,7 +103,11 @@ struct Writer<'a, 'b> {
 }
 
 /// The words for these slots, which may come to be others.
-pub(crate) fn fill(dice: &mut Dice<'_>, spec: &CommandSpec, slots: &mut Vec<Slot>) -> Words {
+pub(crate) fn fill(
+    dice: &mut Dice<'_>,
+    spec: &CommandSpec<Handler>,
+    slots: &mut Vec<Slot>,
+) -> Words {
     let name = spec.name;
     settle(dice, name, slots);
     let has = |word| slots.contains(&Slot::Option(word));
@@ -176,7 +182,7 @@ fn settle(dice: &mut Dice<'_>, name: &str, slots: &mut Vec<Slot>) {
 
 impl Writer<'_, '_> {
     fn value(&mut self, word: &'static str) -> Vec<u8> {
-        if group_of(self.name) == Some(Group::Stream)
+        if TABLE.group_of(self.name) == Some(Group::Stream)
             && let Some(word) =
                 streams::word(self.dice, self.name, word, &self.key, self.by == By::Id)
         {
@@ -320,7 +326,7 @@ impl Writer<'_, '_> {
 
     /// Whether strings are arrays of bits.
     fn is_of_bits(&self) -> bool {
-        group_of(self.name) == Some(Group::Bitmap)
+        TABLE.group_of(self.name) == Some(Group::Bitmap)
     }
 
     /// Degrees with so many digits that no two places are equally far from a third; most of them lie near each other.

@@ -6,9 +6,7 @@ use alloc::vec::Vec;
 
 use super::selector::Selector;
 use crate::base::error::ReplyError;
-use crate::commands::{CommandSpec, Flags, Group};
-use crate::spec::categories::Categories;
-use crate::spec::key_access::{Uses, uses};
+use crate::spec::{Categories, CommandSpec, Flags, KeyAccess, Keys};
 
 /// Bytes of a key or channel that the ACL log keeps.
 const OBJECT_BYTES_MAX: usize = 1024;
@@ -18,9 +16,11 @@ const OBJECT_BYTES_MAX: usize = 1024;
 pub struct Asked<'a> {
     name: &'static str,
     categories: Categories,
-    /// Whether everybody may run it who may do nothing (AUTH).
-    is_open: bool,
-    keys: Vec<(usize, Uses)>,
+    flags: Flags,
+    /// Whether the options `BY` and `GET` can name further keys.
+    is_sort: bool,
+    /// The position of each key in `argv`, and the permissions that it needs.
+    keys: Vec<(usize, KeyAccess)>,
     argv: &'a [&'a [u8]],
 }
 
@@ -42,18 +42,16 @@ pub enum Denied {
 }
 
 impl<'a> Asked<'a> {
-    /// By its table's entry. `writes` is none for a command that a gateway answers itself.
-    pub fn new<H>(
-        group: Group,
-        spec: &CommandSpec<H>,
-        writes: Option<bool>,
-        argv: &'a [&'a [u8]],
-    ) -> Self {
+    /// A call of the command that `spec` declares. A call whose keys cannot be found has none here: its handler will refuse it.
+    pub fn new<H>(spec: &CommandSpec<H>, argv: &'a [&'a [u8]]) -> Self {
+        let keys =
+            spec.keys.with_flags(argv).into_iter().flatten().filter(|(_, flags)| flags.is_key());
         Self {
             name: spec.name,
-            categories: Categories::of(spec.name, group, spec.flags, writes),
-            is_open: spec.flags.has(Flags::NO_AUTH),
-            keys: uses(spec, argv),
+            categories: spec.acl_categories(),
+            flags: spec.flags,
+            is_sort: matches!(spec.keys, Keys::Sort | Keys::SortReadOnly),
+            keys: keys.map(|(at, flags)| (at, flags.access())).collect(),
             argv,
         }
     }
@@ -65,18 +63,19 @@ impl<'a> Asked<'a> {
 
     /// Whether a selector allows it.
     pub(super) fn by(&self, selector: &Selector) -> Result<(), Denied> {
-        if !self.is_open && !selector.allows_command(self.name, self.categories, self.argv) {
+        if !self.flags.contains(Flags::NO_AUTH)
+            && !selector.allows_command(self.name, self.categories, self.argv)
+        {
             return Err(Denied::Command);
         }
-        for (at, uses) in &self.keys {
-            let key = self.argv.get(*at).copied().unwrap_or_default();
-            if !selector.allows_key(key, *uses) {
+        for (at, access) in &self.keys {
+            if !selector.allows_key(self.argv[*at], *access) {
                 return Err(Denied::Key(*at));
             }
         }
         for at in self.channels() {
-            let channel = self.argv.get(at).copied().unwrap_or_default();
-            if !selector.allows_channel(channel, self.name == "PSUBSCRIBE") {
+            if !selector.allows_channel(self.argv[at], self.flags.contains(Flags::CHANNEL_PATTERNS))
+            {
                 return Err(Denied::Channel(at));
             }
         }
@@ -86,18 +85,17 @@ impl<'a> Asked<'a> {
     /// Estimates the work of matching one pattern against all keys and channels of the command.
     pub(super) fn work_per_pattern(&self) -> usize {
         let positions = self.keys.iter().map(|(position, _)| *position).chain(self.channels());
-        positions
-            .filter_map(|position| self.argv.get(position))
-            .map(|name| 32 + 4 * name.len())
-            .sum()
+        positions.map(|position| 32 + 4 * self.argv[position].len()).sum()
     }
 
     /// Where the channels stand that it names; those of commands that end subscriptions do not matter.
     fn channels(&self) -> core::ops::Range<usize> {
-        match self.name {
-            "PUBLISH" | "SPUBLISH" => 1..2,
-            "PSUBSCRIBE" | "SSUBSCRIBE" | "SUBSCRIBE" => 1..self.argv.len(),
-            _ => 0..0,
+        if self.flags.contains(Flags::PUBLISHES) {
+            1..self.argv.len().min(2)
+        } else if self.flags.contains(Flags::SUBSCRIBES) {
+            1..self.argv.len()
+        } else {
+            0..0
         }
     }
 
@@ -112,17 +110,17 @@ impl<'a> Asked<'a> {
     }
 
     fn reads_by_pattern(&self) -> Option<Denied> {
-        if !matches!(self.name, "SORT" | "SORT_RO") {
+        if !self.is_sort {
             return None;
         }
         let mut at = 2;
         while let Some(word) = self.argv.get(at) {
             let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
-            let value = self.argv.get(at + 1).copied().unwrap_or_default();
+
             if is("GET") {
                 return Some(Denied::SortGet);
             }
-            if is("BY") && value.contains(&b'*') {
+            if is("BY") && self.argv.get(at + 1).is_some_and(|pattern| pattern.contains(&b'*')) {
                 return Some(Denied::SortBy);
             }
             at += match () {
@@ -191,7 +189,7 @@ impl<'a> Asked<'a> {
             Denied::Command => return self.sentence(user, denied),
             Denied::SortBy | Denied::SortGet | Denied::TooMuchWork => return denied.why().into(),
         };
-        let word = self.argv.get(at).copied().unwrap_or_default();
+        let word = self.argv[at];
         [b"User ", user, b" has no permissions to access the '", word, kind].concat()
     }
 
@@ -199,7 +197,7 @@ impl<'a> Asked<'a> {
     pub fn object(&self, denied: Denied) -> Vec<u8> {
         match denied {
             Denied::Key(at) | Denied::Channel(at) => {
-                let word = self.argv.get(at).copied().unwrap_or_default();
+                let word = self.argv[at];
                 word.get(..OBJECT_BYTES_MAX).unwrap_or(word).to_vec()
             }
             _ => self.name().into_bytes(),

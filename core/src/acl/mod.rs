@@ -1,9 +1,13 @@
-//! Who may do what: users and their permissions, as part of the replicated state. ACL SETUSER, DELUSER and LOAD change them in the log, so
-//! all nodes hold the same ones. Gateways ask before they take a command on, and apply asks again: a change that is earlier in the log
-//! holds, and scripts call nothing that their user may not.
+//! ACL users and their permissions.
+//!
+//! Users are replicated state: `ACL SETUSER`, `DELUSER` and `LOAD` go through the log, so all nodes have the same ones. `requirepass` is
+//! the password of `default` in that state. The gateway checks a command before it accepts it, and apply checks it again for the user that
+//! the request names. So a change that is earlier in the log always holds, and a script can call only what its user may
+//! (`docs/decisions/2026-12-21-users-are-state.md`). Both checks read the command's table entry, through [`Asked`].
 
 mod check;
 mod part;
+mod reports;
 mod selector;
 mod user;
 
@@ -14,10 +18,12 @@ use alloc::vec::Vec;
 
 pub use check::{Asked, Denied};
 pub use part::Part;
+pub(crate) use reports::Attempt;
+pub use reports::{Changed, Context, Denial};
 pub use user::{PasswordHash, RuleError, User, hash_of_password, hex};
 
 use crate::base::xxh3::xxh3_128;
-use crate::state::permissions::{Changed, Denial};
+use crate::spec::Table;
 
 /// Everybody who has said no other name.
 pub const DEFAULT: &[u8] = b"default";
@@ -119,6 +125,7 @@ impl Users {
 
     /// Puts a user in the place of that name, or takes it out; answers what takes that back.
     pub(crate) fn put(&mut self, name: &[u8], user: Option<Arc<User>>) -> Change {
+        assert!(user.is_some() || name != DEFAULT, "the default user is never deleted");
         let weight = |user: &Arc<User>| record(name, user);
         if let Some(new) = &user {
             let new = weight(new);
@@ -131,7 +138,7 @@ impl Users {
         };
         if let Some(old) = &old {
             let old = weight(old);
-            self.bytes = self.bytes.saturating_sub(old.len());
+            self.bytes = self.bytes.checked_sub(old.len()).expect("every stored user was counted");
             self.digest = self.digest.wrapping_sub(xxh3_128(&old));
         }
         if name == DEFAULT {
@@ -170,15 +177,16 @@ impl Users {
     ///
     /// # Errors
     /// The number of the rule that can't be followed, and why.
-    pub fn define(
+    pub fn define<H>(
         &mut self,
         name: &[u8],
         rules: &[Vec<u8>],
         all_channels: bool,
+        commands: &Table<H>,
     ) -> Result<(), (usize, RuleError)> {
         let mut user = User::new(all_channels);
         for (at, rule) in rules.iter().enumerate() {
-            user.set(rule, all_channels).map_err(|why| (at, why))?;
+            user.set(rule, all_channels, commands).map_err(|why| (at, why))?;
         }
         self.put(name, Some(Arc::new(user)));
         Ok(())
@@ -197,15 +205,15 @@ impl Users {
         self.all.iter().for_each(|(name, user)| into.extend_from_slice(&record(name, user)));
     }
 
-    /// Reads what was written; none if it is something else.
-    pub fn read(mut bytes: &[u8]) -> Option<Self> {
+    /// Decodes the result of [`Self::write`]. Returns `None` for other bytes, and for rules that name unknown commands.
+    pub fn read<H>(mut bytes: &[u8], commands: &Table<H>) -> Option<Self> {
         let mut users = Self::default();
         while !bytes.is_empty() {
             let name = word(&mut bytes)?;
             let count = number(&mut bytes)?;
             let mut user = User::new(false);
             for _ in 0..count {
-                user.set(word(&mut bytes)?, false).ok()?;
+                user.set(word(&mut bytes)?, false, commands).ok()?;
             }
             users.put(name, Some(Arc::new(user)));
         }

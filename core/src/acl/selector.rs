@@ -8,9 +8,8 @@ use alloc::vec::Vec;
 use super::RuleError;
 use crate::base::glob;
 use crate::spec::args::keyword;
-use crate::spec::categories::Categories;
-use crate::spec::key_access::Uses;
 use crate::spec::local_commands::{Named, named, speaks_of};
+use crate::spec::{Categories, KeyAccess, Table};
 
 /// `+get`, `-@dangerous` or `+select|0`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,11 +32,11 @@ enum Of {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct KeyPattern {
-    uses: Uses,
+    access: KeyAccess,
     pattern: Box<[u8]>,
 }
 
-/// See the file's head.
+/// One set of permissions for commands, keys and channels.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Selector {
     all_keys: bool,
@@ -65,8 +64,13 @@ impl Selector {
         Self { all_channels, ..Self::default() }
     }
 
-    /// Follows a rule.
-    pub(super) fn set(&mut self, rule: &[u8]) -> Result<(), RuleError> {
+    /// A selector that allows everything.
+    pub(super) fn unrestricted() -> Self {
+        Self { all_keys: true, all_channels: true, all_commands: true, ..Self::default() }
+    }
+
+    /// Applies a rule.
+    pub(super) fn set<H>(&mut self, rule: &[u8], commands: &Table<H>) -> Result<(), RuleError> {
         match (keyword(rule).as_slice(), rule) {
             (b"ALLKEYS" | b"~*", _) => (self.all_keys, self.keys) = (true, Vec::new()),
             (b"RESETKEYS", _) => (self.all_keys, self.keys) = (false, Vec::new()),
@@ -83,10 +87,10 @@ impl Selector {
                 let text = as_name(&rule[1..])?.to_ascii_lowercase();
                 self.add(Rule { allows: *sign == b'+', text, of: Of::Category(found) });
             }
-            (_, [b'+', name @ ..]) => self.allow(name)?,
+            (_, [b'+', name @ ..]) => self.allow(name, commands)?,
             (_, [b'-', name @ ..]) => {
                 let name = as_name(name)?;
-                named(name).ok_or(RuleError::Unknown)?;
+                named(name, commands).ok_or(RuleError::Unknown)?;
                 self.add(Rule { allows: false, text: name.to_ascii_lowercase(), of: Of::Command });
             }
             _ => return Err(RuleError::Syntax),
@@ -95,16 +99,20 @@ impl Selector {
     }
 
     /// `+command`, `+container|subcommand` or `+command|first-argument`.
-    fn allow(&mut self, name: &[u8]) -> Result<(), RuleError> {
+    fn allow<H>(&mut self, name: &[u8], commands: &Table<H>) -> Result<(), RuleError> {
         let name = as_name(name)?;
         let of = match name.rsplit_once('|') {
-            None => named(name).map(|_| Of::Command).ok_or(RuleError::Unknown)?,
-            Some((command, argument)) => match named(command).ok_or(RuleError::Unknown)? {
-                Named::Subcommand => return Err(RuleError::ArgumentOfSubcommand),
-                _ if argument.is_empty() => return Err(RuleError::Syntax),
-                Named::Container => named(name).map(|_| Of::Command).ok_or(RuleError::Unknown)?,
-                Named::Plain => Of::FirstArgument,
-            },
+            None => named(name, commands).map(|_| Of::Command).ok_or(RuleError::Unknown)?,
+            Some((command, argument)) => {
+                match named(command, commands).ok_or(RuleError::Unknown)? {
+                    Named::Subcommand => return Err(RuleError::ArgumentOfSubcommand),
+                    _ if argument.is_empty() => return Err(RuleError::Syntax),
+                    Named::Container => {
+                        named(name, commands).map(|_| Of::Command).ok_or(RuleError::Unknown)?
+                    }
+                    Named::Plain => Of::FirstArgument,
+                }
+            }
         };
         self.add(Rule { allows: true, text: name.to_ascii_lowercase(), of });
         Ok(())
@@ -127,28 +135,28 @@ impl Selector {
         }
         let at = rule.iter().position(|byte| *byte == b'~').ok_or(RuleError::Syntax)?;
         let (letters, pattern) = (rule.get(1..at).unwrap_or_default(), &rule[at + 1..]);
-        let mut uses = if at == 0 { Uses::ALL } else { Uses::NONE };
+        let mut access = if at == 0 { KeyAccess::all() } else { KeyAccess::empty() };
         for letter in letters {
             let more = match letter.to_ascii_uppercase() {
-                b'R' => Uses::READ,
-                b'W' => Uses::WRITE,
+                b'R' => KeyAccess::READ,
+                b'W' => KeyAccess::WRITE,
                 _ => return Err(RuleError::Syntax),
             };
-            if uses.has(more) {
+            if access.contains(more) {
                 return Err(RuleError::Syntax);
             }
-            uses = uses.and(more);
+            access |= more;
         }
-        if uses == Uses::NONE || has_spaces(pattern) {
+        if access == KeyAccess::empty() || has_spaces(pattern) {
             return Err(RuleError::Syntax);
         }
         glob::check(pattern).map_err(|_| RuleError::PatternTooComplex)?;
         match self.keys.iter_mut().find(|own| *own.pattern == *pattern) {
-            Some(own) => own.uses = own.uses.and(uses),
-            None => self.keys.push(KeyPattern { uses, pattern: pattern.into() }),
+            Some(own) => own.access |= access,
+            None => self.keys.push(KeyPattern { access, pattern: pattern.into() }),
         }
         // What is shown as `~*` has to be the same as that rule.
-        if self.keys.iter().any(|own| own.uses == Uses::ALL && *own.pattern == *b"*") {
+        if self.keys.iter().any(|own| own.access == KeyAccess::all() && *own.pattern == *b"*") {
             (self.all_keys, self.keys) = (true, Vec::new());
         }
         Ok(())
@@ -193,25 +201,28 @@ impl Selector {
         argv: &[&[u8]],
     ) -> bool {
         let decides = |rule: &&Rule| match rule.of {
-            Of::Category(category) => categories.meets(category),
+            Of::Category(category) => categories.intersects(category),
             Of::Command => speaks_of(&rule.text, name),
             Of::FirstArgument => rule.text.rsplit_once('|').is_some_and(|(command, argument)| {
-                let first = argv.get(1).copied().unwrap_or_default();
                 command.eq_ignore_ascii_case(name)
-                    && first.eq_ignore_ascii_case(argument.as_bytes())
+                    && argv
+                        .get(1)
+                        .is_some_and(|first| first.eq_ignore_ascii_case(argument.as_bytes()))
             }),
         };
         self.rules.iter().rev().find(decides).map_or(self.all_commands, |rule| rule.allows)
     }
 
-    pub(super) fn allows_key(&self, key: &[u8], uses: Uses) -> bool {
-        let fits = |own: &KeyPattern| own.uses.has(uses) && glob::matches(&own.pattern, key);
+    pub(super) fn allows_key(&self, key: &[u8], access: KeyAccess) -> bool {
+        let fits =
+            |own: &KeyPattern| own.access.contains(access) && glob::matches(&own.pattern, key);
         self.all_keys || self.keys.iter().any(fits)
     }
 
     /// Whether all keys may be read.
     pub(super) fn reads_all_keys(&self) -> bool {
-        let is_all = |own: &KeyPattern| own.uses.has(Uses::READ) && *own.pattern == *b"*";
+        let is_all =
+            |own: &KeyPattern| own.access.contains(KeyAccess::READ) && *own.pattern == *b"*";
         self.all_keys || self.keys.iter().any(is_all)
     }
 
@@ -243,9 +254,9 @@ impl Selector {
             return alloc::vec![b"~*".to_vec()];
         }
         let shown = |own: &KeyPattern| {
-            let kind: &[u8] = match own.uses {
-                Uses::READ => b"%R~",
-                Uses::WRITE => b"%W~",
+            let kind: &[u8] = match own.access {
+                KeyAccess::READ => b"%R~",
+                KeyAccess::WRITE => b"%W~",
                 _ => b"~",
             };
             [kind, &own.pattern].concat()

@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 use super::check::{Asked, Denied};
 use super::selector::Selector;
 use crate::base::cost::{self, FREE_PASSES};
+use crate::spec::Table;
 use crate::spec::args::keyword;
 
 /// Limit on the passwords, selectors, patterns and command rules of one user. Adding a rule or checking a key visits all of them.
@@ -71,7 +72,7 @@ impl RuleError {
     }
 }
 
-/// See the file's head.
+/// An ACL user: its passwords and its permissions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct User {
     is_on: bool,
@@ -98,18 +99,25 @@ impl User {
 
     /// `default` as it is at first: everybody is it, and may do everything.
     pub fn first() -> Self {
-        let mut user = Self::new(false);
-        for rule in [&b"on"[..], b"nopass", b"~*", b"&*", b"+@all"] {
-            user.set(rule, false).expect("these are rules");
+        Self {
+            is_on: true,
+            needs_no_password: true,
+            root: Selector::unrestricted(),
+            ..Self::new(false)
         }
-        user
     }
 
-    /// Follows a rule. New selectors, and a user that is reset, may hear all channels if `all_channels`.
+    /// Applies a rule, which may name the commands in `commands` and those of `spec::local_commands`. With `all_channels`, new selectors
+    /// and a user that is reset may use all channels.
     ///
     /// # Errors
     /// It can't be followed. A selector may be followed in part then: whoever asks throws the user away.
-    pub fn set(&mut self, rule: &[u8], all_channels: bool) -> Result<(), RuleError> {
+    pub fn set<H>(
+        &mut self,
+        rule: &[u8],
+        all_channels: bool,
+        commands: &Table<H>,
+    ) -> Result<(), RuleError> {
         match (keyword(rule).as_slice(), rule) {
             (_, []) => {}
             (b"ON", _) => self.is_on = true,
@@ -136,14 +144,14 @@ impl User {
                 let mut selector = Selector::new(all_channels);
                 let words = rules.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
                 for word in words {
-                    selector.set(word)?;
+                    selector.set(word, commands)?;
                     if selector.rule_count() > RULES_MAX {
                         return Err(RuleError::TooManyRules);
                     }
                 }
                 self.selectors.push(selector);
             }
-            _ => self.root.set(rule)?,
+            _ => self.root.set(rule, commands)?,
         }
         if self.rule_count() > RULES_MAX { Err(RuleError::TooManyRules) } else { Ok(()) }
     }
@@ -236,7 +244,7 @@ impl User {
                 Err(why) => denied = denied.max(Some(why)),
             }
         }
-        Err(denied.unwrap_or(Denied::Command))
+        Err(denied.expect("every user has its root selector"))
     }
 
     /// Whether it may hear a channel, or subscribe to this very pattern.

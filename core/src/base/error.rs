@@ -34,6 +34,8 @@ texts! {
     IDLE_TIME_NOT_NOTED = "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
     /// RENAME and friends.
     NO_SUCH_KEY = "ERR no such key";
+    /// A write was not applied because of `min-replicas-to-write`.
+    NO_REPLICAS = "NOREPLICAS Not enough good replicas to write.";
     /// EVALSHA of an unknown script; redis-py's fallback depends on the first word.
     NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL.";
 }

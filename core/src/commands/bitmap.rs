@@ -4,15 +4,14 @@
 use alloc::vec::Vec;
 
 use super::options::reply_limit::{STRING_WORK_PER_BYTE, check_repeated_keys};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::base::cost::{self, FREE_PASSES};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
 use crate::state::notify::Class;
-use crate::txn::{Expiry, Txn, View};
+use crate::txn::{Expiry, Handler, Txn, View};
 use crate::types::bitmap::{self, Encoding, Overflow};
 use crate::types::value::STRING_BYTES_MAX;
 
@@ -21,47 +20,49 @@ const BITS_MAX: i64 = 8 * STRING_BYTES_MAX as i64;
 const BAD_OFFSET: ReplyError =
     ReplyError::fixed("ERR bit offset is not an integer or out of range");
 
-pub(super) const FAMILY: Family = Family {
+pub(super) const FAMILY: Family<Handler> = Family {
     group: Group::Bitmap,
     commands: &[
         CommandSpec {
             name: "BITCOUNT",
             arity: Arity::AtLeast(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | BITMAP),
             handler: Handler::Read(bitcount),
-            docs: Docs {
-                summary: "Counts the number of set bits (population counting) in a string.",
-                syntax: "key [start end [BYTE | BIT]]",
-                since: "2.6.0",
-                complexity: "O(N)",
-            },
+            summary: "Counts the number of set bits (population counting) in a string.",
+            syntax: "key [start end [BYTE | BIT]]",
+            since: "2.6.0",
+            complexity: "O(N)",
         },
         CommandSpec {
             name: "BITFIELD",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE.variable()),
-            flags: Flags::DENY_OOM,
-            handler: Handler::Either { changes: says_change, write: bitfield, read: bitfield_ro },
-            docs: Docs {
-                summary: "Performs arbitrary bitfield integer operations on strings.",
-                syntax: "key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment> [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment> ...]]",
-                since: "3.2.0",
-                complexity: "O(1) for each subcommand specified",
+            keys: Keys::Variable {
+                flags: KeyFlags::RW_ACCESS_UPDATE,
+                of_call: |argv| {
+                    if says_change(argv) { KeyFlags::RW_ACCESS_UPDATE } else { KeyFlags::RO_ACCESS }
+                },
             },
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | BITMAP),
+            handler: Handler::Either { changes: says_change, write: bitfield, read: bitfield_ro },
+            summary: "Performs arbitrary bitfield integer operations on strings.",
+            syntax: "key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment> [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment> ...]]",
+            since: "3.2.0",
+            complexity: "O(1) for each subcommand specified",
         },
         CommandSpec {
             name: "BITFIELD_RO",
             arity: Arity::AtLeast(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | BITMAP),
             handler: Handler::Read(bitfield_ro),
-            docs: Docs {
-                summary: "Performs arbitrary read-only bitfield integer operations on strings.",
-                syntax: "key [GET encoding offset [GET encoding offset ...]]",
-                since: "6.0.0",
-                complexity: "O(1) for each subcommand specified",
-            },
+            summary: "Performs arbitrary read-only bitfield integer operations on strings.",
+            syntax: "key [GET encoding offset [GET encoding offset ...]]",
+            since: "6.0.0",
+            complexity: "O(1) for each subcommand specified",
         },
         CommandSpec {
             name: "BITOP",
@@ -71,53 +72,49 @@ pub(super) const FAMILY: Family = Family {
                 last: -1,
                 flags: [KeyFlags::OW_UPDATE, KeyFlags::RO_ACCESS],
             },
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | BITMAP),
             handler: Handler::Write(bitop),
-            docs: Docs {
-                summary: "Performs bitwise operations on multiple strings, and stores the result.",
-                syntax: "<AND | OR | XOR | NOT> destkey key [key ...]",
-                since: "2.6.0",
-                complexity: "O(N)",
-            },
+            summary: "Performs bitwise operations on multiple strings, and stores the result.",
+            syntax: "<AND | OR | XOR | NOT> destkey key [key ...]",
+            since: "2.6.0",
+            complexity: "O(N)",
         },
         CommandSpec {
             name: "BITPOS",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | BITMAP),
             handler: Handler::Read(bitpos),
-            docs: Docs {
-                summary: "Finds the first set (1) or clear (0) bit in a string.",
-                syntax: "key bit [start [end [BYTE | BIT]]]",
-                since: "2.8.7",
-                complexity: "O(N)",
-            },
+            summary: "Finds the first set (1) or clear (0) bit in a string.",
+            syntax: "key bit [start [end [BYTE | BIT]]]",
+            since: "2.8.7",
+            complexity: "O(N)",
         },
         CommandSpec {
             name: "GETBIT",
             arity: Arity::Exactly(3),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | BITMAP),
             handler: Handler::Read(getbit),
-            docs: Docs {
-                summary: "Returns a bit value by offset.",
-                syntax: "key offset",
-                since: "2.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns a bit value by offset.",
+            syntax: "key offset",
+            since: "2.2.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "SETBIT",
             arity: Arity::Exactly(4),
             keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | BITMAP),
             handler: Handler::Unless { no_op: setbit_no_op, write: setbit },
-            docs: Docs {
-                summary: "Sets or clears the bit at offset of the string value. Creates the key if it doesn't exist.",
-                syntax: "key offset value",
-                since: "2.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Sets or clears the bit at offset of the string value. Creates the key if it doesn't exist.",
+            syntax: "key offset value",
+            since: "2.2.0",
+            complexity: "O(1)",
         },
     ],
 };

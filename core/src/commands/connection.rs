@@ -1,40 +1,38 @@
 //! Connection commands that need nothing but their arguments. Table first; handlers below in the same order.
 //! Scripts: tests/scripts/connection.
 
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::base::error::Result;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::txn::View;
+use crate::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags, wrong_arity};
+use crate::txn::{Handler, View};
 
-pub(super) const FAMILY: Family = Family {
+pub(super) const FAMILY: Family<Handler> = Family {
     group: Group::Connection,
     commands: &[
         CommandSpec {
             name: "ECHO",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(CONNECTION),
             handler: Handler::Read(echo),
-            docs: Docs {
-                summary: "Returns the given string.",
-                syntax: "message",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the given string.",
+            syntax: "message",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "PING",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::FAST.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(FAST | WHILE_SUBSCRIBED | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
+            categories: categories!(CONNECTION),
             handler: Handler::Read(ping),
-            docs: Docs {
-                summary: "Returns the server's liveliness response.",
-                syntax: "[message]",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the server's liveliness response.",
+            syntax: "[message]",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
     ],
 };
@@ -47,6 +45,6 @@ fn echo<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn ping<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(message) = args.maybe() else { return Ok(Reply::status("PONG")) };
-    args.end().map_err(|_| super::wrong_arity("ping"))?;
+    args.end().map_err(|_| wrong_arity("ping"))?;
     Ok(view.budget().own(Reply::bulk(message)))
 }

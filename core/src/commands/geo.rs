@@ -4,147 +4,138 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::table::radius_target;
 use super::zset::member::zadd;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{int_bytes, parse_double};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Txn, View};
+use crate::spec::{
+    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, radius_target,
+};
+use crate::txn::{Handler, Txn, View};
 use crate::types::geo::{Point, Shape};
 use crate::types::{Zset, ZsetRef};
 
 const NOT_A_PLACE: ReplyError = ReplyError::fixed("ERR could not decode requested zset member");
 
-pub(super) const FAMILY: Family = Family {
+pub(super) const FAMILY: Family<Handler> = Family {
     group: Group::Geo,
     commands: &[
         CommandSpec {
             name: "GEOADD",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | GEO),
             handler: Handler::Write(geoadd),
-            docs: Docs {
-                summary: "Adds one or more members to a geospatial index. The key is created if it doesn't exist.",
-                syntax: "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
-                since: "3.2.0",
-                complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
-            },
+            summary: "Adds one or more members to a geospatial index. The key is created if it doesn't exist.",
+            syntax: "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
+            since: "3.2.0",
+            complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
         },
         CommandSpec {
             name: "GEODIST",
             arity: Arity::AtLeast(4),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | GEO),
             handler: Handler::Read(geodist),
-            docs: Docs {
-                summary: "Returns the distance between two members of a geospatial index.",
-                syntax: "key member1 member2 [M | KM | FT | MI]",
-                since: "3.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the distance between two members of a geospatial index.",
+            syntax: "key member1 member2 [M | KM | FT | MI]",
+            since: "3.2.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "GEOHASH",
             arity: Arity::AtLeast(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | GEO),
             handler: Handler::Read(geohash),
-            docs: Docs {
-                summary: "Returns members from a geospatial index as geohash strings.",
-                syntax: "key [member [member ...]]",
-                since: "3.2.0",
-                complexity: "O(1) for each member requested.",
-            },
+            summary: "Returns members from a geospatial index as geohash strings.",
+            syntax: "key [member [member ...]]",
+            since: "3.2.0",
+            complexity: "O(1) for each member requested.",
         },
         CommandSpec {
             name: "GEOPOS",
             arity: Arity::AtLeast(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | GEO),
             handler: Handler::Read(geopos),
-            docs: Docs {
-                summary: "Returns the longitude and latitude of members from a geospatial index.",
-                syntax: "key [member [member ...]]",
-                since: "3.2.0",
-                complexity: "O(1) for each member requested.",
-            },
+            summary: "Returns the longitude and latitude of members from a geospatial index.",
+            syntax: "key [member [member ...]]",
+            since: "3.2.0",
+            complexity: "O(1) for each member requested.",
         },
         CommandSpec {
             name: "GEORADIUS",
             arity: Arity::AtLeast(6),
             keys: Keys::Radius { from: 6 },
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | GEO),
             handler: Handler::Either {
                 changes: |argv| radius_target(argv).is_some(),
                 write: georadius,
                 read: georadius_ro,
             },
-            docs: Docs {
-                summary: "Queries a geospatial index for members within a distance from a coordinate, optionally stores the result.",
-                syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
-                since: "3.2.0",
-                complexity: AREA,
-            },
+            summary: "Queries a geospatial index for members within a distance from a coordinate, optionally stores the result.",
+            syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
+            since: "3.2.0",
+            complexity: AREA,
         },
         CommandSpec {
             name: "GEORADIUSBYMEMBER",
             arity: Arity::AtLeast(5),
             keys: Keys::Radius { from: 5 },
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | GEO),
             handler: Handler::Either {
                 changes: |argv| radius_target(argv).is_some(),
                 write: georadiusbymember,
                 read: georadiusbymember_ro,
             },
-            docs: Docs {
-                summary: "Queries a geospatial index for members within a distance from a member, optionally stores the result.",
-                syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
-                since: "3.2.0",
-                complexity: AREA,
-            },
+            summary: "Queries a geospatial index for members within a distance from a member, optionally stores the result.",
+            syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
+            since: "3.2.0",
+            complexity: AREA,
         },
         CommandSpec {
             name: "GEORADIUSBYMEMBER_RO",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | GEO),
             handler: Handler::Read(georadiusbymember_ro),
-            docs: Docs {
-                summary: "Returns members from a geospatial index that are within a distance from a member.",
-                syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-                since: "3.2.10",
-                complexity: AREA,
-            },
+            summary: "Returns members from a geospatial index that are within a distance from a member.",
+            syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
+            since: "3.2.10",
+            complexity: AREA,
         },
         CommandSpec {
             name: "GEORADIUS_RO",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | GEO),
             handler: Handler::Read(georadius_ro),
-            docs: Docs {
-                summary: "Returns members from a geospatial index that are within a distance from a coordinate.",
-                syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-                since: "3.2.10",
-                complexity: AREA,
-            },
+            summary: "Returns members from a geospatial index that are within a distance from a coordinate.",
+            syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
+            since: "3.2.10",
+            complexity: AREA,
         },
         CommandSpec {
             name: "GEOSEARCH",
             arity: Arity::AtLeast(7),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | GEO),
             handler: Handler::Read(geosearch),
-            docs: Docs {
-                summary: "Queries a geospatial index for members inside an area of a box or a circle.",
-                syntax: "key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
-                since: "6.2.0",
-                complexity: AREA,
-            },
+            summary: "Queries a geospatial index for members inside an area of a box or a circle.",
+            syntax: "key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
+            since: "6.2.0",
+            complexity: AREA,
         },
         CommandSpec {
             name: "GEOSEARCHSTORE",
@@ -154,14 +145,13 @@ pub(super) const FAMILY: Family = Family {
                 last: 2,
                 flags: [KeyFlags::OW_UPDATE, KeyFlags::RO_ACCESS],
             },
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM | NOTIFIES_MISSES),
+            categories: categories!(WRITE | GEO),
             handler: Handler::Write(geosearchstore),
-            docs: Docs {
-                summary: "Queries a geospatial index for members inside an area of a box or a circle, optionally stores the result.",
-                syntax: "destination source <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
-                since: "6.2.0",
-                complexity: AREA,
-            },
+            summary: "Queries a geospatial index for members inside an area of a box or a circle, optionally stores the result.",
+            syntax: "destination source <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
+            since: "6.2.0",
+            complexity: AREA,
         },
     ],
 };

@@ -5,61 +5,57 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::options::reply_limit::{STRING_WORK_PER_BYTE, check_repeated_keys};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::base::budget::REPLY_BYTES;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
 use crate::state::notify::Class;
-use crate::txn::{Expiry, Txn, View};
+use crate::txn::{Expiry, Handler, Txn, View};
 use crate::types::hyperloglog::{self as sketch, Damaged, Registers};
 
 /// No valid sparse HyperLogLog is longer: each register takes two bytes at most, and the header is short.
 const SPARSE_BYTES_VALID_MAX: usize = 3 * sketch::NO_REGISTERS.len();
 const DAMAGED: ReplyError = ReplyError::fixed("INVALIDOBJ Corrupted HLL object detected");
 
-pub(super) const FAMILY: Family = Family {
+pub(super) const FAMILY: Family<Handler> = Family {
     group: Group::HyperLogLog,
     commands: &[
         CommandSpec {
             name: "PFADD",
             arity: Arity::AtLeast(2),
             keys: Keys::at(1, KeyFlags::RW_INSERT),
-            flags: Flags::FAST.and(Flags::DENY_OOM),
+            flags: flags!(FAST | DENY_OOM),
+            categories: categories!(WRITE | HYPERLOGLOG),
             handler: Handler::Unless { no_op: pfadd_no_op, write: pfadd },
-            docs: Docs {
-                summary: "Adds elements to a HyperLogLog key. Creates the key if it doesn't exist.",
-                syntax: "key [element [element ...]]",
-                since: "2.8.9",
-                complexity: "O(1) to add every element",
-            },
+            summary: "Adds elements to a HyperLogLog key. Creates the key if it doesn't exist.",
+            syntax: "key [element [element ...]]",
+            since: "2.8.9",
+            complexity: "O(1) to add every element",
         },
         CommandSpec {
             name: "PFCOUNT",
             arity: Arity::AtLeast(2),
             keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RW_ACCESS },
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | HYPERLOGLOG),
             handler: Handler::Read(pfcount),
-            docs: Docs {
-                summary: "Returns the approximated cardinality of the set(s) observed by the HyperLogLog key(s).",
-                syntax: "key [key ...]",
-                since: "2.8.9",
-                complexity: "O(N) where N is the number of keys",
-            },
+            summary: "Returns the approximated cardinality of the set(s) observed by the HyperLogLog key(s).",
+            syntax: "key [key ...]",
+            since: "2.8.9",
+            complexity: "O(N) where N is the number of keys",
         },
         CommandSpec {
             name: "PFDEBUG",
             arity: Arity::Exactly(3),
             keys: Keys::at(2, KeyFlags::RW_ACCESS),
-            flags: Flags::DENY_OOM.and(Flags::ADMIN).and(Flags::DANGEROUS),
+            flags: flags!(DENY_OOM | ADMIN),
+            categories: categories!(WRITE | HYPERLOGLOG),
             handler: Handler::Write(pfdebug),
-            docs: Docs {
-                summary: "Shows what a HyperLogLog is made of, or makes it dense.",
-                syntax: "<GETREG | DECODE | ENCODING | TODENSE> key",
-                since: "2.8.9",
-                complexity: "O(1), with high constant times",
-            },
+            summary: "Shows what a HyperLogLog is made of, or makes it dense.",
+            syntax: "<GETREG | DECODE | ENCODING | TODENSE> key",
+            since: "2.8.9",
+            complexity: "O(1), with high constant times",
         },
         CommandSpec {
             name: "PFMERGE",
@@ -69,27 +65,25 @@ pub(super) const FAMILY: Family = Family {
                 last: -1,
                 flags: [KeyFlags::RW_ACCESS_INSERT, KeyFlags::RO_ACCESS],
             },
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | HYPERLOGLOG),
             handler: Handler::Write(pfmerge),
-            docs: Docs {
-                summary: "Merges one or more HyperLogLog values into a single key.",
-                syntax: "destkey [sourcekey [sourcekey ...]]",
-                since: "2.8.9",
-                complexity: "O(N) to merge N HyperLogLogs, but with high constant times",
-            },
+            summary: "Merges one or more HyperLogLog values into a single key.",
+            syntax: "destkey [sourcekey [sourcekey ...]]",
+            since: "2.8.9",
+            complexity: "O(N) to merge N HyperLogLogs, but with high constant times",
         },
         CommandSpec {
             name: "PFSELFTEST",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::DANGEROUS),
+            flags: flags!(ADMIN),
+            categories: categories!(HYPERLOGLOG),
             handler: Handler::Read(pfselftest),
-            docs: Docs {
-                summary: "Checks that HyperLogLogs count here as they should.",
-                syntax: "",
-                since: "2.8.9",
-                complexity: "O(1), with high constant times",
-            },
+            summary: "Checks that HyperLogLogs count here as they should.",
+            syntax: "",
+            since: "2.8.9",
+            complexity: "O(1), with high constant times",
         },
     ],
 };

@@ -4,15 +4,15 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::table::wrong_subcommand;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::base::error::{ReplyError, Result};
 use crate::base::glob;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
+use crate::spec::{
+    Arity, CommandSpec, Family, Flags, Group, KeyFlags, Keys, categories, flags, wrong_subcommand,
+};
 use crate::state::pubsub::{Kind, SUBSCRIPTION_MEMORY_BYTES};
-use crate::txn::{Txn, View};
+use crate::txn::{Handler, ReadHandler, Txn, View};
 
 type Run = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
 
@@ -23,55 +23,53 @@ const fn subscription(
     name: &'static str,
     words: usize,
     keys: Keys,
+    action: Flags,
     run: Run,
     (summary, syntax, since): (&'static str, &'static str, &'static str),
-) -> CommandSpec {
-    let docs = Docs {
-        summary,
-        syntax,
-        since,
-        complexity: "O(N) where N is the number of channels or patterns.",
-    };
-    let flags = Flags::PUB_SUB.and(Flags::NO_SCRIPT);
+) -> CommandSpec<Handler> {
+    let flags = flags!(PUB_SUB | NO_SCRIPT).union(action);
     CommandSpec {
         name,
         arity: Arity::AtLeast(words),
         keys,
         flags,
+        categories: categories!(PUB_SUB),
         handler: Handler::Write(run),
-        docs,
+        summary,
+        syntax,
+        since,
+        complexity: "O(N) where N is the number of channels or patterns.",
     }
 }
 
 const fn question(
     name: &'static str,
     arity: Arity,
-    run: super::ReadHandler,
+    run: ReadHandler,
     (summary, syntax, since): (&'static str, &'static str, &'static str),
-) -> CommandSpec {
-    let docs = Docs {
-        summary,
-        syntax,
-        since,
-        complexity: "O(N) where N is the number of channels that are there or asked for.",
-    };
+) -> CommandSpec<Handler> {
     CommandSpec {
         name,
         arity,
         keys: Keys::None,
-        flags: Flags::PUB_SUB,
+        flags: flags!(PUB_SUB),
+        categories: categories!(PUB_SUB),
         handler: Handler::Read(run),
-        docs,
+        summary,
+        syntax,
+        since,
+        complexity: "O(N) where N is the number of channels that are there or asked for.",
     }
 }
 
-pub(super) const FAMILY: Family = Family {
+pub(super) const FAMILY: Family<Handler> = Family {
     group: Group::PubSub,
     commands: &[
         subscription(
             "PSUBSCRIBE",
             2,
             Keys::None,
+            flags!(SUBSCRIBES | CHANNEL_PATTERNS),
             psubscribe,
             (
                 "Listens for messages to channels that match patterns.",
@@ -83,14 +81,13 @@ pub(super) const FAMILY: Family = Family {
             name: "PUBLISH",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::PUB_SUB.and(Flags::FAST),
+            flags: flags!(PUB_SUB | FAST | PUBLISHES),
+            categories: categories!(PUB_SUB),
             handler: Handler::Write(publish),
-            docs: Docs {
-                summary: "Posts a message to a channel.",
-                syntax: "channel message",
-                since: "2.0.0",
-                complexity: "O(N+M) where N is the number of clients that receive it and M that of subscribed patterns.",
-            },
+            summary: "Posts a message to a channel.",
+            syntax: "channel message",
+            since: "2.0.0",
+            complexity: "O(N+M) where N is the number of clients that receive it and M that of subscribed patterns.",
         },
         question(
             "PUBSUB|CHANNELS",
@@ -102,14 +99,13 @@ pub(super) const FAMILY: Family = Family {
             name: "PUBSUB|HELP",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(),
             handler: Handler::Read(help),
-            docs: Docs {
-                summary: "Returns helpful text about the different subcommands.",
-                syntax: "",
-                since: "6.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns helpful text about the different subcommands.",
+            syntax: "",
+            since: "6.2.0",
+            complexity: "O(1)",
         },
         question(
             "PUBSUB|NUMPAT",
@@ -143,6 +139,7 @@ pub(super) const FAMILY: Family = Family {
             "PUNSUBSCRIBE",
             1,
             Keys::None,
+            flags!(UNSUBSCRIBES | CHANNEL_PATTERNS),
             punsubscribe,
             (
                 "Stops listening to channels that match patterns; to all patterns if none is named.",
@@ -154,19 +151,19 @@ pub(super) const FAMILY: Family = Family {
             name: "SPUBLISH",
             arity: Arity::Exactly(3),
             keys: Keys::at(1, KeyFlags::NOT_KEY),
-            flags: Flags::PUB_SUB.and(Flags::FAST),
+            flags: flags!(PUB_SUB | FAST | PUBLISHES),
+            categories: categories!(PUB_SUB),
             handler: Handler::Write(spublish),
-            docs: Docs {
-                summary: "Posts a message to a shard channel.",
-                syntax: "shardchannel message",
-                since: "7.0.0",
-                complexity: "O(N) where N is the number of clients that receive it.",
-            },
+            summary: "Posts a message to a shard channel.",
+            syntax: "shardchannel message",
+            since: "7.0.0",
+            complexity: "O(N) where N is the number of clients that receive it.",
         },
         subscription(
             "SSUBSCRIBE",
             2,
             SHARDS,
+            flags!(SUBSCRIBES),
             ssubscribe,
             ("Listens for messages to shard channels.", "shardchannel [shardchannel ...]", "7.0.0"),
         ),
@@ -174,6 +171,7 @@ pub(super) const FAMILY: Family = Family {
             "SUBSCRIBE",
             2,
             Keys::None,
+            flags!(SUBSCRIBES),
             subscribe,
             ("Listens for messages to channels.", "channel [channel ...]", "2.0.0"),
         ),
@@ -181,6 +179,7 @@ pub(super) const FAMILY: Family = Family {
             "SUNSUBSCRIBE",
             1,
             SHARDS,
+            flags!(UNSUBSCRIBES),
             sunsubscribe,
             (
                 "Stops listening to shard channels; to all of them if none is named.",
@@ -192,6 +191,7 @@ pub(super) const FAMILY: Family = Family {
             "UNSUBSCRIBE",
             1,
             Keys::None,
+            flags!(UNSUBSCRIBES),
             unsubscribe,
             (
                 "Stops listening to channels; to all of them if none is named.",

@@ -27,19 +27,16 @@
 pub mod aliases;
 pub mod name;
 mod requests;
+mod versions;
 
 use alloc::vec::Vec;
-use core::fmt;
 
 pub use requests::{push_transaction, push_transaction_from, push_with_password, raise_latest};
+pub use versions::{DIGEST_VERSION, ENTRY_VERSION, FIRST_LEVEL, SEMANTICS_LEVEL};
 
 use aliases::Renamed;
 
 use crate::base::stamp::{Stamp, UnixMillis, WallOffset};
-use crate::state::settings::Settings;
-
-/// Version of the entry format.
-pub const ENTRY_VERSION: u8 = 2;
 
 /// Stands for the client where a node has something of its own to say: no client has this number. It is not refused for want of memory.
 pub const NODE_ITSELF: u64 = 0;
@@ -53,17 +50,22 @@ const SETTING_BYTES: usize = 9;
 
 /// Why an entry cannot be decoded: it was made by newer software, or by a bug. The node must stop, since
 /// other nodes may understand it; a disk's damage is caught earlier, by the log's checksums.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EntryError {
     /// The bytes end in the middle of something, or a length reaches past its container.
+    #[error("the entry ends in the middle of something")]
     Truncated,
     /// The entry's format version is not known here.
+    #[error("the entry has format version {0}; this software reads {ENTRY_VERSION}")]
     UnknownVersion(u8),
     /// An operation of a kind that is not known here.
+    #[error("the entry holds an operation of unknown kind {0}")]
     UnknownOp(u8),
     /// A request of a kind that is not known here.
+    #[error("the entry holds a request of unknown kind {0}")]
     UnknownRequest(u8),
     /// From here on entries mean what a later release says that they mean.
+    #[error("semantics level {level} begins here; this release knows levels up to {known}")]
     LaterLevel {
         /// The semantics level that begins.
         level: u32,
@@ -71,8 +73,10 @@ pub enum EntryError {
         known: u32,
     },
     /// A value that the format forbids.
+    #[error("the entry is malformed: {0}")]
     Malformed(&'static str),
     /// The entry is not the one after the last applied.
+    #[error("entry {found} was to be applied where {expected} is next")]
     OutOfOrder {
         /// The index that would have been next.
         expected: u64,
@@ -80,38 +84,6 @@ pub enum EntryError {
         found: u64,
     },
 }
-
-impl fmt::Display for EntryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Truncated => f.write_str("the entry ends in the middle of something"),
-            Self::UnknownVersion(version) => {
-                write!(
-                    f,
-                    "the entry has format version {version}; this software reads {ENTRY_VERSION}"
-                )
-            }
-            Self::UnknownOp(kind) => {
-                write!(f, "the entry holds an operation of unknown kind {kind}")
-            }
-            Self::UnknownRequest(kind) => {
-                write!(f, "the entry holds a request of unknown kind {kind}")
-            }
-            Self::LaterLevel { level, known } => {
-                write!(
-                    f,
-                    "semantics level {level} begins here; this release knows levels up to {known}"
-                )
-            }
-            Self::Malformed(what) => write!(f, "the entry is malformed: {what}"),
-            Self::OutOfOrder { expected, found } => {
-                write!(f, "entry {found} was to be applied where {expected} is next")
-            }
-        }
-    }
-}
-
-impl core::error::Error for EntryError {}
 
 /// A WATCH as EXEC carries it: the precondition on one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -460,23 +432,19 @@ pub fn encode_away(node: u64, incarnation: u64, is_away: bool) -> Vec<u8> {
     })
 }
 
-/// A bootstrap as an encoded operation.
-pub fn encode_bootstrap(cluster_id: u128, hash_key: [u64; 2], settings: &Settings) -> Vec<u8> {
-    encode_bootstrap_with(cluster_id, hash_key, settings, &[])
-}
-
-/// The same with the users that there are at first, as `acl::Users` writes them.
-pub fn encode_bootstrap_with(
+/// A bootstrap as an encoded operation. `settings` is the result of `Settings::encode_changed`, and `users` that of `Users::write`; both
+/// may be empty for the defaults.
+pub fn encode_bootstrap(
     cluster_id: u128,
     hash_key: [u64; 2],
-    settings: &Settings,
+    settings: &[u8],
     users: &[u8],
 ) -> Vec<u8> {
-    encode_op(1, 33 + users.len(), |op| {
+    encode_op(1, 33 + settings.len() + users.len(), |op| {
         op.extend_from_slice(&cluster_id.to_le_bytes());
         op.extend_from_slice(&hash_key[0].to_le_bytes());
         op.extend_from_slice(&hash_key[1].to_le_bytes());
-        settings.write_changed(op);
+        op.extend_from_slice(settings);
         if !users.is_empty() {
             op.push(USERS_FOLLOW);
             op.extend_from_slice(users);

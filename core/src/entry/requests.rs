@@ -3,7 +3,6 @@
 use alloc::vec::Vec;
 
 use super::{By, EntryError, Reader, Watched, framed, put_call, put_length};
-use crate::acl::PasswordHash;
 use crate::base::stamp::UnixMillis;
 
 /// Appends a request that is a transaction: its preconditions, then its calls as (database, argv).
@@ -57,7 +56,7 @@ pub fn push_transaction_from<W: AsRef<[u8]>>(
 pub fn push_with_password(
     batch: &mut Vec<u8>,
     by: By<'_>,
-    password: &PasswordHash,
+    password: &[u8; 32],
     encode: impl FnOnce(&mut Vec<u8>),
 ) {
     framed(batch, |batch| {
@@ -73,7 +72,7 @@ pub fn push_with_password(
 
 impl<'a> Reader<'a> {
     /// Reads the password hash of a request, if requests of this kind have one.
-    pub(super) fn password(&mut self, kind: u8) -> Result<Option<&'a PasswordHash>, EntryError> {
+    pub(super) fn password(&mut self, kind: u8) -> Result<Option<&'a [u8; 32]>, EntryError> {
         if kind != 6 {
             return Ok(None);
         }

@@ -9,12 +9,12 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::entry::{self, Body, EntryError, Parcel, Part, Request, Unblock};
-use crate::script::Surroundings;
 use crate::state::eviction::PART_COPIES;
 use crate::state::gateways::Dropped;
 use crate::state::permissions::Origin;
 use crate::state::waiters::Source;
 use crate::state::{Intent, PREFETCHED_KEYS_MAX};
+use crate::txn::Surroundings;
 
 impl StateMachine {
     /// The sequence check: exactly the next parcel of the registered incarnation applies.

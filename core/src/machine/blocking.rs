@@ -9,79 +9,22 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::{Outcome, Run, Sink, StateMachine};
+use crate::acl::{Attempt, Context};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::base::stamp::UnixMillis;
-use crate::commands::{Handler, keys_of, lookup, resolve};
+use crate::commands::{lookup, resolve};
 use crate::entry::aliases::Renamed;
 use crate::entry::{By, Unblock};
-use crate::script::Surroundings;
-use crate::state::permissions::{Attempt, Context};
-use crate::state::pubsub::Subscriber;
+use crate::spec::Awaits;
 use crate::state::waiters::{Source, Waiter};
-use crate::txn::View;
+use crate::txn::{Blocking, Handler, Surroundings, View, Wait};
 use crate::types::value::{NEVER, TypeName};
 
 const UNBLOCKED: ReplyError = ReplyError::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
-
-/// What a command that may block has done.
-#[derive(Debug)]
-pub enum Blocking {
-    /// It found what it wanted.
-    Done(Reply<'static>),
-    /// It did not, and waits.
-    Wait(Wait),
-}
-
-/// How a command waits.
-#[derive(Debug, Default)]
-pub struct Wait {
-    /// Log time at which it gives up; none is never.
-    pub until: Option<UnixMillis>,
-    /// Log time at which it looks at its keys again, though nobody may have changed them.
-    pub again: Option<UnixMillis>,
-    /// The words with which it does, if not with its own.
-    pub words: Option<Vec<Vec<u8>>>,
-}
-
-impl Blocking {
-    /// It waits until then, or for ever.
-    pub const fn wait(until: Option<UnixMillis>) -> Self {
-        Self::Wait(Wait { until, again: None, words: None })
-    }
-}
-
-/// Which of its keys a command waits for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Awaits {
-    /// Any of them.
-    All,
-    /// Any of them, and as long as each is there: what it asks for goes with its key.
-    AllWhileThere,
-    /// The first one: what it finds there goes to the other.
-    First,
-}
-
-/// What a command answers that finds nothing where it can't wait: in a transaction.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NothingCame {
-    /// `$-1`
-    Nil,
-    /// `*-1`
-    NilArray,
-}
-
-impl NothingCame {
-    pub(crate) const fn reply(self) -> Reply<'static> {
-        match self {
-            Self::Nil => Reply::Nil,
-            Self::NilArray => Reply::NilArray,
-        }
-    }
-}
 
 impl StateMachine {
     /// A request has found nothing: it stands in the line from now on.
@@ -97,14 +40,13 @@ impl StateMachine {
         let argv = words.as_deref().unwrap_or(argv);
         let own =
             |words: &[&[u8]]| words.iter().map(|word| Box::from(*word)).collect::<Vec<Box<[u8]>>>();
-        let Ok(spec) = resolve(argv) else { return };
-        let Handler::Block { awaits, .. } = spec.handler else { return };
-        let mut positions = keys_of(spec, argv).unwrap_or_default();
-        if awaits == Awaits::First {
-            positions.truncate(1);
-        }
-        let keys: Vec<&[u8]> = positions.iter().filter_map(|at| argv.get(*at).copied()).collect();
-        let mut waiter = Waiter::new(source, db, own(argv), moment(wait.until), own(&keys));
+        let spec = resolve(argv).expect("the command has just run");
+        let Handler::Block { awaits, .. } = spec.handler else {
+            unreachable!("only a blocking handler can wait")
+        };
+        let count = if awaits == Awaits::First { 1 } else { usize::MAX };
+        let keys = spec.keys.of(argv).take(count).map(Box::from).collect();
+        let mut waiter = Waiter::new(source, db, own(argv), moment(wait.until), keys, awaits);
         waiter.again = moment(wait.again);
         waiter.user = by.map(Box::from);
         self.keyspace.add_waiter(waiter);
@@ -234,8 +176,8 @@ impl StateMachine {
         let user = waiter.user.clone();
         let by = user.as_deref().map(|user| By { user, renamed: Renamed::default() });
         let run = Run { by, spec, db, seed: rng.next(), source };
-        let to = Subscriber { node: source.node, client: source.client };
-        let attempt = Attempt { by, to, context: Context::Toplevel };
+        let attempt =
+            Attempt { by, node: source.node, client: source.client, context: Context::Toplevel };
         let is_guarded = self.keyspace.is_guarded(by);
         let outcome = match self.keyspace.permit(attempt, spec, &argv) {
             Err(refusal) if is_guarded => Err(refusal), // its user may have lost what it had
@@ -260,7 +202,7 @@ impl StateMachine {
         coverage::reached(Mark::WaiterServed);
         // Who moves elements and goes on waiting may wake himself for ever.
         if !is_planted(Canary::ServedTwice)
-            || matches!(spec.name, "BLMOVE" | "BLMOVEM" | "BRPOPLPUSH")
+            || matches!(spec.handler, Handler::Block { awaits: Awaits::First, .. })
         {
             self.keyspace.waiters.remove(number);
         }

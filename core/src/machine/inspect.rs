@@ -12,31 +12,8 @@ use crate::state::Database;
 use crate::state::local::stats::Lookups;
 use crate::state::pubsub::{Counts, Kind, Subscriber};
 use crate::state::settings::Settings;
+use crate::txn::DatabaseStats;
 use crate::types::value::KEY_OVERHEAD_BYTES;
-
-/// Figures of one database.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct DatabaseStats {
-    /// Keys, those included that are past their deadline and not yet deleted.
-    pub keys: u64,
-    /// Keys with a deadline.
-    pub expires: u64,
-    /// Mean remaining time of those, by the last stamp.
-    pub avg_ttl_ms: u64,
-    /// Hashes some of whose fields have a deadline.
-    pub subexpiry: u64,
-}
-
-impl DatabaseStats {
-    pub(crate) fn of(database: &Database, now: UnixMillis) -> Self {
-        Self {
-            keys: database.key_count() as u64,
-            expires: database.deadlines.count(),
-            avg_ttl_ms: database.deadlines.mean_after(now.0),
-            subexpiry: database.deadlines.field_count() as u64,
-        }
-    }
-}
 
 /// See [`StateMachine::holdings`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -9,32 +9,20 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::admission::Aborted;
-use super::blocking::Blocking;
 use super::start_config::{CONFIGURE, StartConfig};
 use super::{Run, Sink, StateMachine};
-use crate::acl::Asked;
+use crate::acl::Attempt;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::error::ReplyError;
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::commands::server::acl;
 use crate::commands::server::config::{self, ANNOUNCED, ROOM};
-use crate::commands::{Arity, CommandSpec, Docs, Flags, Group, Keys};
 use crate::entry::Unblock;
-use crate::script::Surroundings;
+use crate::spec::local_commands::CLIENT_UNBLOCK;
 use crate::state::eviction::{EVICT, MAKE_ROOM, REMOVED, USED};
-use crate::state::permissions::Attempt;
 use crate::state::waiters::Source;
-
-/// CLIENT UNBLOCK as ACL rules look at it: by the flags of its gateway's table.
-static UNBLOCK: CommandSpec<()> = CommandSpec {
-    name: "CLIENT|UNBLOCK",
-    arity: Arity::AtLeast(3),
-    keys: Keys::None,
-    flags: Flags::ADMIN.and(Flags::DANGEROUS),
-    handler: (),
-    docs: Docs { summary: "", syntax: "", since: "5.0.0", complexity: "" },
-};
+use crate::txn::{Blocking, Surroundings};
 
 /// Effects of a request that the undo list cannot reverse. They happen once the request has committed.
 #[derive(Debug, Default)]
@@ -109,11 +97,10 @@ impl StateMachine {
         let Some(spec) = acl::resolve(argv).or_else(|| config::resolve(argv)) else {
             return Ok(None);
         };
-        if self.keyspace.is_guarded(attempt.by) {
-            let asked = Asked::new(Group::Server, spec, None, argv);
-            if let Err(refusal) = self.keyspace.permit_asked(attempt, &asked) {
-                return Ok(Some(Reply::Error(refusal)));
-            }
+        if self.keyspace.is_guarded(attempt.by)
+            && let Err(refusal) = self.keyspace.permit(attempt, spec, argv)
+        {
+            return Ok(Some(Reply::Error(refusal)));
         }
         let run = Run { by: None, spec, db: 0, seed: 0, source };
         let is_own = || sink.wants(source.node, source.incarnation);
@@ -142,11 +129,12 @@ impl StateMachine {
         client: u64,
         how: Unblock,
     ) -> Reply<'static> {
-        if how != Unblock::Gone && self.keyspace.is_guarded(attempt.by) {
-            let asked = Asked::new(Group::Connection, &UNBLOCK, None, &[b"CLIENT", b"UNBLOCK"]);
-            if let Err(refusal) = self.keyspace.permit_asked(attempt, &asked) {
-                return Reply::Error(refusal);
-            }
+        if how != Unblock::Gone
+            && self.keyspace.is_guarded(attempt.by)
+            && let Err(refusal) =
+                self.keyspace.permit(attempt, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
+        {
+            return Reply::Error(refusal);
         }
         let mut was_blocked = false;
         for number in self.waiters_of((source.node, source.incarnation), client) {

@@ -6,26 +6,17 @@ use alloc::vec::Vec;
 
 use super::StateMachine;
 use crate::base::error::ReplyError;
-use crate::commands::{CommandSpec, Group, group_of, resolve};
+use crate::commands::resolve;
 use crate::entry::{Body, Call, NODE_ITSELF, Request};
-use crate::spec::categories::use_of_data;
+use crate::spec::CommandSpec;
 use crate::state::gateways::Gateway;
 
-/// Redis's error for a write that was not applied because of `min-replicas-to-write`.
-pub const NO_REPLICAS: ReplyError =
-    ReplyError::fixed("NOREPLICAS Not enough good replicas to write.");
 const TRANSACTION_ABORTED: ReplyError = ReplyError::fixed(
     "EXECABORT Transaction discarded because of: NOREPLICAS Not enough good replicas to write.",
 );
 
 /// The number of leading arguments that identify a command and satisfy its arity.
 const LEADING_ARGUMENTS: usize = 16;
-
-/// Whether Redis counts a command as a write. Scripts, messages and subscriptions go through the log, but are not writes.
-pub fn needs_replicas(spec: &CommandSpec) -> bool {
-    let group = group_of(spec.name).unwrap_or(Group::Server);
-    use_of_data(spec.name, group, spec.flags, Some(spec.is_write())) == Some(true)
-}
 
 impl StateMachine {
     /// The number of nodes besides the leader that it has reached within `min-replicas-max-lag`, as of the last entry. `None` if writes
@@ -59,10 +50,10 @@ impl StateMachine {
 fn refusal(body: &Body<'_>) -> Option<ReplyError> {
     let writes = |call: Call<'_>| {
         let argv: Vec<&[u8]> = call.arguments().take(LEADING_ARGUMENTS).collect();
-        resolve(&argv).is_ok_and(needs_replicas)
+        resolve(&argv).is_ok_and(CommandSpec::writes_data)
     };
     match body {
-        Body::Command(call) => writes(*call).then_some(NO_REPLICAS),
+        Body::Command(call) => writes(*call).then_some(ReplyError::NO_REPLICAS),
         Body::Transaction(transaction) => {
             transaction.calls().any(writes).then_some(TRANSACTION_ABORTED)
         }

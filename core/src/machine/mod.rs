@@ -5,10 +5,11 @@
 
 mod admission;
 mod apply;
-pub mod blocking;
+mod blocking;
 pub mod inspect;
 mod internal_commands;
-pub mod min_replicas;
+mod min_replicas;
+mod no_op;
 mod recovery;
 mod request;
 pub mod script_reads;
@@ -23,26 +24,28 @@ use core::cell::Cell;
 use admission::{LocalLimits, READ_TOO_LARGE};
 use internal_commands::Deferred;
 
-use crate::acl::Users;
+use crate::acl::{Changed, Denial, Users};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::base::stamp::{Stamp, UnixMillis};
-use crate::commands::{CommandSpec, ReadHandler, resolve};
-use crate::entry::{self, By, EntryError, Op, Parcel, Part, Request, Watched};
-use crate::script::Surroundings;
+use crate::commands::{TABLE, resolve};
+use crate::entry::{
+    self, By, EntryError, FIRST_LEVEL, Op, Parcel, Part, Request, SEMANTICS_LEVEL, Watched,
+};
 use crate::snapshot::{Encoding, Restoring, SnapshotError};
+use crate::spec::CommandSpec;
 use crate::spec::args::Args;
 use crate::state::gateways::Gateway;
 use crate::state::local::stats::Ran;
 use crate::state::local::tracking::Touched;
-use crate::state::permissions::{Changed, Denial, check_first_state};
+use crate::state::permissions::check_first_state;
 use crate::state::pubsub::{Delivery, Subscriber};
 use crate::state::scrub::{Decay, Scrub};
 use crate::state::waiters::Source;
 use crate::state::{Intent, Keyspace};
-use crate::txn::{View, temporary_bytes};
+use crate::txn::{Handler, ReadHandler, Surroundings, View, temporary_bytes};
 use crate::types::value::NEVER;
 
 /// Due keys deleted per entry at the most; those left are logically absent and go with the next entries.
@@ -51,15 +54,6 @@ const EXPIRED_PER_ENTRY_MAX: usize = 1000;
 const DELIVERIES_KEPT: usize = 1024;
 /// A read of just a name and a key, such as GET, is not charged for its arguments, because it does not copy them.
 const UNCHARGED_ARGUMENTS_MAX: usize = 2;
-
-/// How [`StateMachine::digest`] is formed. Another way has another number: digests of different releases may not be comparable.
-pub const DIGEST_VERSION: u32 = 6;
-
-/// The first semantics level.
-pub const FIRST_LEVEL: u32 = 1;
-/// The highest semantics level of this release: what entries mean. Another meaning has the next number, and begins with an entry of its
-/// own, which is not written before every member knows that level; whatever a level changes looks at [`StateMachine::level`].
-pub const SEMANTICS_LEVEL: u32 = 1;
 
 /// Where apply puts what came out of it. Who listens to replies alone need not hear of the rest.
 pub trait Sink {
@@ -92,7 +86,7 @@ pub trait Sink {
     /// That request waits for a key: its reply comes later, as `served`.
     fn blocked(&mut self, _sequence: u64, _position: u32) {}
     /// A command that has waited ends with this error. Its outcome follows.
-    fn failed(&mut self, _spec: &'static CommandSpec, _error: &ReplyError) {}
+    fn failed(&mut self, _spec: &'static CommandSpec<Handler>, _error: &ReplyError) {}
     /// The outcome of a request that has waited.
     fn served(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
     /// A subscriber of a wanted gateway misses messages: its gateway's session has expired, or a request has produced more keyspace
@@ -197,7 +191,7 @@ pub struct Statistics {
 #[derive(Clone, Copy)]
 pub(crate) struct Run<'a> {
     pub(crate) by: Option<By<'a>>,
-    pub(crate) spec: &'static CommandSpec,
+    pub(crate) spec: &'static CommandSpec<Handler>,
     pub(crate) db: usize,
     pub(crate) seed: u64,
     pub(crate) source: Source,
@@ -380,7 +374,7 @@ impl StateMachine {
             let mut first = self.keyspace.settings().clone();
             first.read(settings);
             self.keyspace.configure(first);
-            let users = Users::read(users).unwrap_or_default();
+            let users = Users::read(users, &TABLE).unwrap_or_default();
             users.iter().for_each(|(name, user)| self.keyspace.put_user(name, Some(user.clone())));
             self.keyspace.commit();
         }
@@ -485,7 +479,7 @@ impl StateMachine {
         seed: u64,
     ) -> ReadOutcome<'a> {
         let reader = match resolve(argv) {
-            Ok(spec) => spec.reader(argv),
+            Ok(spec) => spec.handler.reader(argv),
             Err(error) => return ReadOutcome::Reply(Reply::Error(error)),
         };
         let Some(read) = reader else {

@@ -15,7 +15,7 @@ impl StateMachine {
         let is_write = |call: &Call<'_>| {
             let mut argv = Vec::new();
             call.argv_into(&mut argv);
-            resolve(&argv).is_ok_and(|spec| spec.reader(&argv).is_none())
+            resolve(&argv).is_ok_and(|spec| spec.handler.reader(&argv).is_none())
         };
         self.keyspace.revision += match &request.body {
             Body::Command(call) => u64::from(is_write(call)),

@@ -3,23 +3,23 @@
 use alloc::vec::Vec;
 
 use super::admission::{Aborted, READ_PANICKED};
-use super::blocking::{Blocking, nothing_came};
+use super::blocking::nothing_came;
 use super::script_reads::ScriptRead;
 use super::transaction_budget::TransactionBudget;
 use super::{Handled, Outcome, Run, Sink, StateMachine};
+use crate::acl::Context;
 use crate::base::budget::REPLY_BYTES;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
-use crate::commands::{Handler, resolve};
+use crate::commands::{CALLABLE, resolve};
 use crate::entry::{self, Body, Call, Request, Transaction};
-use crate::script::Surroundings;
-use crate::state::permissions::{Context, Origin};
+use crate::state::permissions::Origin;
 use crate::state::pubsub::Subscriber;
 use crate::state::waiters::Waiter;
-use crate::txn::Txn;
+use crate::txn::{Blocking, Handler, Surroundings, Txn};
 
 impl StateMachine {
     pub(crate) fn request<'e>(
@@ -303,7 +303,8 @@ impl StateMachine {
         let seed = seed ^ own.unwrap_or(0);
         let keyspace = &mut self.keyspace;
         let ended = surroundings.contain(&mut |engine, monitor| {
-            let mut txn = Txn::new(keyspace, db, now, (seed, caller, by), engine, (monitor, argv));
+            let mut txn =
+                Txn::new(keyspace, &CALLABLE, db, now, (seed, caller, by), engine, (monitor, argv));
             outcome = Some(txn.run_blocking(spec, argv));
         });
         if !ended {

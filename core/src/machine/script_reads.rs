@@ -7,24 +7,24 @@ use alloc::vec::Vec;
 
 use super::StateMachine;
 use super::admission::READ_PANICKED;
+use crate::acl::Denial;
 use crate::base::error::Result;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
-use crate::commands::{CommandSpec, Handler};
+use crate::commands::CALLABLE;
 use crate::entry::By;
-use crate::script::Surroundings;
 use crate::script::report::ScriptReport;
+use crate::spec::{CommandSpec, Flags};
 use crate::state::Keyspace;
 use crate::state::local::tracking::Touched;
-use crate::state::permissions::Denial;
 use crate::state::pubsub::Subscriber;
-use crate::txn::{Txn, View};
+use crate::txn::{Handler, Surroundings, Txn, View};
 
 /// A script command that only this node runs.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptRead<'a> {
     /// The command's entry in the table.
-    pub spec: &'static CommandSpec,
+    pub spec: &'static CommandSpec<Handler>,
     /// The command's arguments, which fit its arity.
     pub argv: &'a [&'a [u8]],
     /// The selected database.
@@ -68,17 +68,17 @@ pub struct FinishedScript {
 impl Keyspace {
     /// Whether a command in the log changes nothing, so that only the client's node has to run it.
     #[inline]
-    pub(crate) fn is_logged_read(&self, spec: &CommandSpec, argv: &[&[u8]]) -> bool {
+    pub(crate) fn is_logged_read(&self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> bool {
         match spec.handler {
             Handler::Script { .. } => self.is_local_script(spec, argv),
-            _ => spec.reader(argv).is_some(),
+            _ => spec.handler.reader(argv).is_some(),
         }
     }
 
     /// Whether a logged command is an `EVALSHA` or `EVALSHA_RO` of a script that is not in the replicated cache. It then either fails or
     /// runs a read-only script from the local cache, so only the client's node has to run it. The answer is the same on every replica.
-    fn is_local_script(&self, spec: &CommandSpec, argv: &[&[u8]]) -> bool {
-        spec.name.starts_with("EVALSHA")
+    fn is_local_script(&self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> bool {
+        spec.flags.contains(Flags::SCRIPT_BY_SHA)
             && !self.settings().hears_misses() // every replica would have to publish the script's misses
             && argv.get(1).is_some_and(|sha| !self.has_replicated_script(sha))
     }
@@ -87,7 +87,7 @@ impl Keyspace {
 impl StateMachine {
     /// Whether a command runs a script that cannot write, as far as the present state shows.
     #[inline]
-    pub fn is_read_only_script(&self, spec: &CommandSpec, argv: &[&[u8]]) -> bool {
+    pub fn is_read_only_script(&self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> bool {
         let Handler::Script { is_read_only, .. } = spec.handler else { return false };
         let now = self.stamp.now();
         argv.get(1)
@@ -136,7 +136,15 @@ impl StateMachine {
             let (mark, request) = (keyspace.mark(), keyspace.begin_script());
             let mut reply = Err(READ_PANICKED);
             let has_ended = surroundings.contain(&mut |engine, monitor| {
-                let txn = Txn::new(keyspace, db, now, (seed, caller, by), engine, (monitor, argv));
+                let txn = Txn::new(
+                    keyspace,
+                    &CALLABLE,
+                    db,
+                    now,
+                    (seed, caller, by),
+                    engine,
+                    (monitor, argv),
+                );
                 reply = txn.run_locally(clock, spec, argv);
             });
             debug_assert_eq!(keyspace.mark(), mark, "a read-only script has changed the state");

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use super::{Sink, StateMachine};
 use crate::acl::{Part, Users};
 use crate::base::canary::{Canary, is_planted};
+use crate::commands::TABLE;
 use crate::state::settings::Settings;
 
 /// `CONFIGURE record (name value)*`. A name is that of a setting or of a [`Part`], whose value is written by [`Users::write`].
@@ -35,7 +36,7 @@ impl StateMachine {
         let (mut settings, mut users) = (self.settings().clone(), self.users().clone());
         for [name, value] in pairs {
             match Part::named(name) {
-                Some(part) => users = users.with(part, &Users::read(value)?),
+                Some(part) => users = users.with(part, &Users::read(value, &TABLE)?),
                 None => settings.set(name, value)?.ok()?,
             }
         }

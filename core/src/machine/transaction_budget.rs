@@ -12,7 +12,7 @@ use super::admission::Aborted;
 use crate::base::cost::BYTES_PER_INSTRUCTION;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
-use crate::commands::{keys_of, resolve};
+use crate::commands::resolve;
 use crate::entry::{Call, Transaction};
 use crate::state::Keyspace;
 use crate::state::settings::Settings;
@@ -111,8 +111,7 @@ fn named_bytes(keyspace: &Keyspace, transaction: &Transaction<'_>) -> u64 {
     let (mut seen, mut argv, mut bytes) = (BTreeSet::new(), Vec::new(), 0);
     for call in transaction.calls() {
         call.argv_into(&mut argv);
-        let positions = resolve(&argv).and_then(|spec| keys_of(spec, &argv)).unwrap_or_default();
-        for key in positions.into_iter().filter_map(|position| argv.get(position)) {
+        for key in resolve(&argv).into_iter().flat_map(|spec| spec.keys.of(&argv)) {
             if let Some((place, item)) = keyspace.find_item(usize::from(call.db), key)
                 && seen.insert((call.db, place.slot, place.position))
             {

@@ -9,6 +9,18 @@ use alloc::vec::Vec;
 /// The name of a script: lower-case hex SHA-1.
 pub(crate) type ScriptSha = [u8; 40];
 
+/// The name of a script from a client's argument, in any case.
+pub(crate) fn parse_sha(sha: &[u8]) -> Option<ScriptSha> {
+    let mut key: ScriptSha = sha.try_into().ok()?;
+    key.make_ascii_lowercase();
+    Some(key)
+}
+
+/// The name of a script or library as text.
+pub(crate) fn sha_text(sha: &ScriptSha) -> &str {
+    core::str::from_utf8(sha).expect("the name of a script is hexadecimal")
+}
+
 /// Scripts that are there by EVAL alone, as in Redis.
 const EVALED_MAX: usize = 500;
 /// Bytes of all scripts together.

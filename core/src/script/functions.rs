@@ -8,9 +8,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::cache::ScriptSha;
-use super::{ScriptFlags, sha1_hex, split_shebang};
+use super::source::{ScriptFlags, sha1_hex, split_shebang};
 use crate::base::error::{ReplyError, Result};
 use crate::base::quoting::words;
+use crate::base::reply::Reply;
 use crate::base::xxh3::xxh3_128;
 
 /// Bytes of all libraries together.
@@ -51,7 +52,7 @@ impl<'a> Head<'a> {
         }
         let (line, code) = split_shebang(text).ok_or(INVALID)?;
         let mut said = words(line).ok_or(INVALID)?.into_iter();
-        let engine = said.next().unwrap_or_default();
+        let engine = said.next().expect("the line begins with #!");
         let mut name = None;
         for word in said {
             let Some((head, value)) = word.split_at_checked(5) else { return Err(unknown(&word)) };
@@ -65,7 +66,7 @@ impl<'a> Head<'a> {
         let name = name.ok_or(ReplyError::fixed("ERR Library name was not given"))?;
         let name = String::from_utf8(name).ok().filter(|name| is_name(name));
         let name = name.ok_or(ReplyError::fixed(WRONG_NAME))?;
-        let engine = engine.get(2..).unwrap_or_default();
+        let engine = &engine[2..];
         if !engine.eq_ignore_ascii_case(b"lua") {
             return Err(ReplyError::made([b"ERR Engine '", engine, b"' not found"].concat()));
         }
@@ -123,12 +124,12 @@ impl Library {
 
     /// All of it, with its first line.
     pub(crate) fn text(&self) -> &[u8] {
-        self.record.get(LENGTH_BYTES..self.text_end).unwrap_or_default()
+        &self.record[LENGTH_BYTES..self.text_end]
     }
 
     /// What is compiled.
     pub(crate) fn code(&self) -> &[u8] {
-        self.record.get(self.code_start..self.text_end).unwrap_or_default()
+        &self.record[self.code_start..self.text_end]
     }
 
     /// As snapshots have it: `text length u32 · text · (flags u8 · name length u32 · name · has a description u8 · description length u32 ·
@@ -205,6 +206,19 @@ impl Change {
 }
 
 impl Libraries {
+    /// The reply to `FUNCTION STATS`. `running` describes the running function, or is nil.
+    pub(crate) fn stats_reply<'a>(&self, running: Reply<'a>) -> Reply<'a> {
+        let (libraries, functions, _) = self.size();
+        let lua = Reply::Map(Vec::from([
+            (Reply::bulk(b"libraries_count"), Reply::Int(libraries as i64)),
+            (Reply::bulk(b"functions_count"), Reply::Int(functions as i64)),
+        ]));
+        Reply::Map(Vec::from([
+            (Reply::bulk(b"running_script"), running),
+            (Reply::bulk(b"engines"), Reply::Map(Vec::from([(Reply::bulk(b"LUA"), lua)]))),
+        ]))
+    }
+
     pub(crate) fn get(&self, name: &str) -> Option<&Arc<Library>> {
         self.all.get(name)
     }

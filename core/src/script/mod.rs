@@ -1,21 +1,20 @@
 //! Scripts and functions: the engine trait, the script cache and function libraries.
 //!
-//! The interface between the state machine and a Lua engine. The crate `steadfast-lua` implements it; the core links no interpreter.
+//! The crate `steadfast-lua` implements [`ScriptEngine`]; the core links no interpreter. A script that may write runs on every replica, so
+//! its result and its cost must be the same everywhere. The script cache and the libraries are replicated state. A read-only script runs
+//! on its client's node alone, and is cached there (`docs/decisions/2026-12-26-read-only-scripts-are-reads.md`).
 
 pub(crate) mod cache;
 pub mod functions;
-pub mod monitor;
 pub mod report;
+pub(crate) mod source;
 
 use alloc::vec::Vec;
 
-use sha1::{Digest, Sha1};
-
 use functions::Function;
-use monitor::ScriptMonitor;
+pub use source::{Script, ScriptFlags, sha1_hex};
 
 use crate::base::error::ReplyError;
-use crate::base::quoting::words;
 use crate::base::reply::Reply;
 
 /// Why a script did not end by itself.
@@ -150,144 +149,4 @@ pub trait ScriptEngine {
     }
     /// Forgets compiled scripts (`SCRIPT FLUSH`).
     fn forget(&mut self);
-}
-
-/// What the machine needs of its surroundings while it applies: an interpreter, and a net under panics.
-pub trait Surroundings {
-    /// Runs `work` with the interpreter and a monitor; answers false if it panicked. With it a panic of one command becomes that command's
-    /// error reply, after its writes were undone, instead of a crash loop of every replica (`std::panic::catch_unwind`).
-    fn contain(
-        &mut self,
-        work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
-    ) -> bool;
-}
-
-/// What a script, or a function of a library, says of itself.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct ScriptFlags(u8);
-
-impl ScriptFlags {
-    /// All that Redis knows, in its order; only the first two have a meaning here.
-    pub const NAMES: [&'static str; 5] =
-        ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
-    /// It must not write.
-    pub const NO_WRITES: Self = Self(1);
-    /// It may write when memory is full.
-    pub const ALLOW_OOM: Self = Self(2);
-
-    /// The one of this name.
-    pub fn named(name: &[u8]) -> Option<Self> {
-        let at = Self::NAMES.iter().position(|own| own.as_bytes() == name)?;
-        Some(Self(1 << at))
-    }
-
-    /// The names of those that are set.
-    pub fn names(self) -> impl Iterator<Item = &'static str> {
-        let all = Self::NAMES.into_iter().enumerate();
-        all.filter(move |(at, _)| self.0 & (1 << at) != 0).map(|(_, name)| name)
-    }
-
-    /// Both sets of flags.
-    #[must_use]
-    pub const fn and(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// Whether all flags of `other` are set.
-    pub const fn has(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
-    /// One bit a flag, in the order of the names.
-    pub const fn bits(self) -> u8 {
-        self.0
-    }
-
-    /// The same backwards; none if there is no such flag.
-    pub const fn from_bits(bits: u8) -> Option<Self> {
-        if bits >> Self::NAMES.len() == 0 { Some(Self(bits)) } else { None }
-    }
-}
-
-/// What the first line of a script, `#!lua flags=no-writes`, says of the rest.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Script<'a> {
-    /// What is compiled: without that line, but with its end, so that lines keep their numbers.
-    pub code: &'a [u8],
-    /// Its flags.
-    pub flags: ScriptFlags,
-    /// Whether there is such a line: what it does not say of the script does not hold then.
-    pub is_declared: bool,
-}
-
-impl<'a> Script<'a> {
-    /// The same where the caller wants it not to write, whatever it says (`EVAL_RO`).
-    ///
-    /// # Errors
-    /// It says that it writes.
-    pub fn read_only(self) -> Result<Self, ReplyError> {
-        if self.is_declared && !self.flags.has(ScriptFlags::NO_WRITES) {
-            return Err(ReplyError::fixed(
-                "ERR Can not execute a script with write flag using *_ro command.",
-            ));
-        }
-        Ok(Self { flags: self.flags.and(ScriptFlags::NO_WRITES), ..self })
-    }
-
-    /// Whether the first line of a script's body has the flag `no-writes`.
-    pub(crate) fn declares_no_writes(body: &[u8]) -> bool {
-        Script::parse(body).is_ok_and(|script| script.flags.has(ScriptFlags::NO_WRITES))
-    }
-
-    /// Takes the first line off a body, if it is one of those.
-    ///
-    /// # Errors
-    /// Redis's texts for a line that is not understood.
-    pub fn parse(body: &'a [u8]) -> Result<Self, ReplyError> {
-        let mut script = Self { code: body, flags: ScriptFlags::default(), is_declared: false };
-        if !body.starts_with(b"#!") {
-            return Ok(script);
-        }
-        script.is_declared = true;
-        let (line, code) =
-            split_shebang(body).ok_or(ReplyError::fixed("ERR Invalid script shebang"))?;
-        script.code = code;
-        let unknown = |text: &[u8], word: &[u8]| ReplyError::made([text, word].concat());
-        let invalid = ReplyError::fixed("ERR Invalid engine in script shebang");
-        let mut words = words(line).ok_or(invalid)?.into_iter();
-        let engine = words.next().unwrap_or_default();
-        if engine != b"#!lua" {
-            return Err(unknown(b"ERR Unexpected engine in script shebang: ", &engine));
-        }
-        for word in words {
-            let Some(flags) = word.strip_prefix(b"flags=") else {
-                return Err(unknown(b"ERR Unknown lua shebang option: ", &word));
-            };
-            let flags = flags.split(|byte| *byte == b',').filter(|_| !flags.is_empty());
-            for flag in flags {
-                let Some(flag) = ScriptFlags::named(flag) else {
-                    return Err(unknown(b"ERR Unexpected flag in script shebang: ", flag));
-                };
-                script.flags = script.flags.and(flag);
-            }
-        }
-        Ok(script)
-    }
-}
-
-/// Splits `text` before its first line end. Returns `None` if there is none within 1024 bytes: the line is parsed for every call, and
-/// that work is not charged.
-pub(crate) fn split_shebang(text: &[u8]) -> Option<(&[u8], &[u8])> {
-    text.iter().take(1024).position(|byte| *byte == b'\n').map(|end| text.split_at(end))
-}
-
-/// Lower-case hex SHA-1, the name of a script.
-pub fn sha1_hex(body: &[u8]) -> [u8; 40] {
-    let digest: [u8; 20] = Sha1::digest(body).into();
-    let digit = |nibble: u8| if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 };
-    let mut hex = [0; 40];
-    for (pair, byte) in hex.as_chunks_mut::<2>().0.iter_mut().zip(digest) {
-        *pair = [digit(byte >> 4), digit(byte & 15)];
-    }
-    hex
 }

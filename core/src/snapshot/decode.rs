@@ -13,11 +13,13 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::key_hash::SLOTS;
 use crate::base::stamp::{Stamp, UnixMillis, WallOffset};
 use crate::base::xxh3::xxh3_64;
+use crate::commands::TABLE;
 use crate::keyspace::tombstones::Deletions;
 use crate::machine::{GatewayState, StateMachine};
 use crate::rdb::{self, DeferredValue};
 use crate::script::functions::Library;
 use crate::script::sha1_hex;
+use crate::txn::Handler;
 
 use crate::state::gateways::{Dropped, Gateway};
 use crate::state::pubsub::{Kind, Subscriber};
@@ -304,7 +306,8 @@ fn settings_section(machine: &mut StateMachine, body: &Body<'_>) -> Result<(), S
 }
 
 fn users_section(machine: &mut StateMachine, body: &Body<'_>) -> Result<(), SnapshotError> {
-    let users = Users::read(body.0).ok_or(SnapshotError::Damaged("an ACL rule that is none"))?;
+    let users =
+        Users::read(body.0, &TABLE).ok_or(SnapshotError::Damaged("an ACL rule that is none"))?;
     machine.keyspace.acl.users = users;
     Ok(())
 }
@@ -358,7 +361,11 @@ fn waiter_section(
     let (keys, argv) = (words(body)?, words(body)?);
     let user = Some(core::mem::take(&mut body.0)).filter(|user| !user.is_empty());
     let number = if is_planted(Canary::WaitersTurned) { u64::MAX / 2 - number } else { number };
-    let mut waiter = Waiter::new(source, db, argv, deadline, keys);
+    let handler = argv.first().and_then(|name| TABLE.get(name)).map(|spec| spec.handler);
+    let Some(Handler::Block { awaits, .. }) = handler else {
+        return Err(SnapshotError::Damaged("a waiter whose command cannot block"));
+    };
+    let mut waiter = Waiter::new(source, db, argv, deadline, keys, awaits);
     waiter.user = user.map(Box::from);
     waiter.again = again;
     if machine.keyspace.waiters.restore(number, waiter) {

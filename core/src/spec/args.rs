@@ -54,6 +54,13 @@ impl<'a> Args<'a> {
         parse_int(self.bytes()?).ok_or(ReplyError::NOT_AN_INTEGER)
     }
 
+    /// The index of a database, which Redis reads as a 32-bit integer.
+    pub fn database_index(&mut self) -> Result<i32> {
+        const RANGE: &str =
+            "ERR value is out of range, value must between -2147483648 and 2147483647";
+        i32::try_from(self.int()?).map_err(|_| ReplyError::fixed(RANGE))
+    }
+
     /// A finite decimal number, in the precision of INCRBYFLOAT.
     pub fn extended(&mut self) -> Result<Extended> {
         Extended::parse(self.bytes()?).ok_or(ReplyError::NOT_A_FLOAT)

@@ -1,7 +1,44 @@
-//! Command metadata: arguments, ACL categories and key access. Command handlers are in `commands`.
+//! Command metadata, without handlers: the table entry that declares a command, and the index that finds it by name.
+//!
+//! A command is declared once, as a [`CommandSpec`] in the file of its family. Dispatch, ACL checks, scripts, keyspace notifications,
+//! `COMMAND`, the random command generator and `docs/commands.md` all read that entry. If code must treat some commands differently, add
+//! one of the [`Flags`] to their entries; do not compare names.
+//!
+//! There are two tables of the same type: `commands::TABLE` for commands that the state machine runs, and the server's for commands that
+//! a node answers itself. [`local_commands`] has the little that the core must know about the second one.
 
 pub mod args;
-pub mod categories;
-pub mod key_access;
-pub mod key_flags;
+mod categories;
+mod command;
+mod flags;
+mod key_flags;
+mod keys;
 pub mod local_commands;
+mod table;
+
+pub use categories::Categories;
+pub use command::{Arity, CommandSpec, Family, Group};
+pub use flags::Flags;
+pub use key_flags::{KeyAccess, KeyFlags};
+pub use keys::{Awaits, Keys};
+pub(crate) use keys::{radius_target, sort_target};
+pub(crate) use table::wrong_subcommand;
+pub use table::{Table, is_container_of, wrong_arity};
+
+/// A constant set of [`Flags`]: `flags!(FAST | DENY_OOM)`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __flags {
+    ($($name:ident)|*) => { $crate::spec::Flags::empty()$(.union($crate::spec::Flags::$name))* };
+}
+#[doc(inline)]
+pub use __flags as flags;
+
+/// A constant set of [`Categories`]: `categories!(WRITE | STRING)`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __categories {
+    ($($name:ident)|*) => { $crate::spec::Categories::empty()$(.union($crate::spec::Categories::$name))* };
+}
+#[doc(inline)]
+pub use __categories as categories;

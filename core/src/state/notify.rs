@@ -12,7 +12,7 @@ use crate::base::cost::{self, FREE_PASSES, VISIT};
 use crate::base::error::Result;
 use crate::base::glob;
 use crate::base::number::int_bytes;
-use crate::commands::{CommandSpec, keys_of};
+use crate::spec::Keys;
 use crate::types::value::TypeName;
 
 /// The length of `__keyspace@15__:`, which precedes the key in the channel of a notification.
@@ -104,39 +104,7 @@ impl Classes {
     }
 }
 
-/// The places in argv of the keys that a command looks up to read them; keys that SORT finds by its patterns are not told. Those of OBJECT
-/// are not either, in Redis too.
-fn read_by(spec: &CommandSpec, argv: &[&[u8]]) -> Vec<usize> {
-    let gets = || argv.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"GET"));
-    let (skipped, taken) = match spec.name {
-        name if name.starts_with("OBJECT") => (0, 0),
-        _ if !spec.is_write() => (0, usize::MAX),
-        "SET" if !gets() => (0, 0),
-        "SET" | "GETSET" | "GETDEL" | "GETEX" | "COPY" | "SORT" => (0, 1),
-        name if name.ends_with("STORE") => (1, usize::MAX), // behind the key in which it stores
-        _ => (0, 0),
-    };
-    let keys = if taken == 0 { Vec::new() } else { keys_of(spec, argv).unwrap_or_default() };
-    keys.into_iter().skip(skipped).take(taken).collect()
-}
-
 impl Keyspace {
-    /// A command is about to read keys: tells of those that are not there.
-    #[cold]
-    pub(crate) fn notify_missed(
-        &mut self,
-        db: usize,
-        spec: &CommandSpec,
-        argv: &[&[u8]],
-        now: u64,
-    ) {
-        for key in read_by(spec, argv).into_iter().filter_map(|at| argv.get(at)) {
-            if self.live(db, key, now).is_none() {
-                self.notify(db, Class::Missed, "keymiss", key);
-            }
-        }
-    }
-
     /// Something has happened to a key.
     pub(crate) fn notify(&mut self, db: usize, class: Class, event: &str, key: &[u8]) {
         if self.settings().events().has(class) {
@@ -188,18 +156,16 @@ impl Keyspace {
 
     /// Checks, before a command runs, that the notifications for its keys stay within the limit on work.
     #[cold]
-    pub(crate) fn check_notification_work(&self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<()> {
-        let notifies = spec.is_write() || self.settings().hears_misses();
-        if !notifies || self.pubsub.count(Kind::Pattern) <= FREE_PASSES {
+    pub(crate) fn check_notification_work(&self, keys: Keys, argv: &[&[u8]]) -> Result<()> {
+        if self.pubsub.count(Kind::Pattern) <= FREE_PASSES {
             return Ok(());
         }
-        let positions = keys_of(spec, argv).unwrap_or_default();
-        let keys = positions.iter().filter_map(|position| argv.get(*position));
-        let Some(average) = keys.map(|key| key.len()).sum::<usize>().checked_div(positions.len())
-        else {
+        let keys = keys.of(argv);
+        let count = keys.len();
+        let Some(average) = keys.map(<[u8]>::len).sum::<usize>().checked_div(count) else {
             return Ok(());
         };
-        self.check_matching_work(2 * positions.len(), CHANNEL_PREFIX_BYTES + average)
+        self.check_matching_work(2 * count, CHANNEL_PREFIX_BYTES + average)
     }
 
     /// How many keys one entry can send notifications for within the limit on work.

@@ -1,59 +1,19 @@
 //! Permissions at apply, where they hold whatever the gateway knew when it took a request on; and what gateways are told of that: denials
 //! for their ACL logs, and changed users whose connections may have to end.
 
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-
 use super::Keyspace;
-use super::pubsub::Subscriber;
 use super::settings::Settings;
 use super::waiters::Source;
-use crate::acl::{Asked, DEFAULT, Denied, User, Users};
+use crate::acl::{Asked, Attempt, Context, DEFAULT, Denial, Denied, Users};
 use crate::base::cost::EXCESS_MAX;
 use crate::base::error::Result;
-use crate::commands::{CommandSpec, Group, group_of};
+use crate::commands::TABLE;
 use crate::entry::{By, EntryError, Request};
 use crate::machine::{Sink, StateMachine};
+use crate::spec::{CommandSpec, Flags};
 
 /// Denials that are kept of one request: a script may be denied a million times.
 const DENIALS_MAX: usize = 16;
-
-/// Where a command stood that was denied.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Context {
-    /// By itself.
-    Toplevel,
-    /// In a transaction.
-    Multi,
-    /// In a script.
-    Lua,
-}
-
-/// Something that was denied, for the ACL log.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Denial {
-    /// Whose request it was.
-    pub to: Subscriber,
-    /// Where the command stood.
-    pub context: Context,
-    /// What was denied.
-    pub denied: Denied,
-    /// Its name.
-    pub object: Vec<u8>,
-    /// The user's name.
-    pub user: Vec<u8>,
-}
-
-/// A user that was changed.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Changed {
-    /// Its name.
-    pub name: Vec<u8>,
-    /// What it was.
-    pub before: Option<Arc<User>>,
-    /// What it is; none if it is gone.
-    pub now: Option<Arc<User>>,
-}
 
 /// What a call inherits from its request.
 #[derive(Clone, Copy, Debug)]
@@ -72,8 +32,12 @@ impl<'a> Origin<'a> {
     }
 
     pub(crate) const fn attempt(&self) -> Attempt<'a> {
-        let to = Subscriber { node: self.source.node, client: self.source.client };
-        Attempt { by: self.by, to, context: self.context }
+        Attempt {
+            by: self.by,
+            node: self.source.node,
+            client: self.source.client,
+            context: self.context,
+        }
     }
 }
 
@@ -82,19 +46,10 @@ pub(crate) fn check_first_state(settings: &[u8], users: &[u8]) -> Result<(), Ent
     if !Settings::default().read(settings) {
         return Err(EntryError::Malformed("a setting of another release"));
     }
-    Users::read(users).map(drop).ok_or(EntryError::Malformed("an ACL rule of another release"))
+    Users::read(users, &TABLE)
+        .map(drop)
+        .ok_or(EntryError::Malformed("an ACL rule of another release"))
 }
-
-/// A command at apply, and who runs it.
-#[derive(Clone, Copy)]
-pub(crate) struct Attempt<'a> {
-    pub(crate) by: Option<By<'a>>,
-    pub(crate) to: Subscriber,
-    pub(crate) context: Context,
-}
-
-/// Ends of subscriptions go by the log also when a connection is gone, or says RESET: nobody is asked whether they may.
-const ALWAYS: [&str; 3] = ["PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE"];
 
 impl Keyspace {
     /// Whether a request has to be looked at: those of an unrestricted `default` do not, nor those of the node itself.
@@ -117,28 +72,23 @@ impl Keyspace {
         user.check(asked)
     }
 
-    /// Whether a command of the core's table may run.
-    pub(crate) fn permit(
+    /// Checks that a command may run, and records a denial for the ACL log.
+    pub(crate) fn permit<H>(
         &mut self,
         attempt: Attempt<'_>,
-        spec: &CommandSpec,
+        spec: &CommandSpec<H>,
         argv: &[&[u8]],
     ) -> Result<()> {
-        let group = group_of(spec.name).unwrap_or(Group::Server);
-        if ALWAYS.contains(&spec.name) {
+        if spec.flags.contains(Flags::UNSUBSCRIBES) {
             return Ok(());
         }
-        self.permit_asked(attempt, &Asked::new(group, spec, Some(spec.is_write()), argv))
-    }
-
-    /// The same for any command.
-    pub(crate) fn permit_asked(&mut self, attempt: Attempt<'_>, asked: &Asked<'_>) -> Result<()> {
+        let asked = &Asked::new(spec, argv);
         let Err(denied) = self.check(attempt.by, asked) else { return Ok(()) };
         let name = attempt.by.map_or(DEFAULT, |by| by.user);
-        let Attempt { to, context, .. } = attempt;
+        let Attempt { node, client, context, .. } = attempt;
         if denied.is_logged() && self.acl.denials.len() < DENIALS_MAX {
             let (object, user) = (asked.object(denied), name.to_vec());
-            self.acl.denials.push(Denial { to, context, denied, object, user });
+            self.acl.denials.push(Denial { node, client, context, denied, object, user });
         }
         Err(match context {
             Context::Toplevel => asked.refusal(name, denied),
@@ -162,9 +112,9 @@ impl StateMachine {
     /// Tells gateways what the last request was denied, and which users it has changed.
     pub(crate) fn tell_of_users(&mut self, sink: &mut dyn Sink) {
         for denial in core::mem::take(&mut self.keyspace.acl.denials) {
-            let gateway = self.gateways.get(&denial.to.node);
+            let gateway = self.gateways.get(&denial.node);
             let incarnation = gateway.map_or(0, |gateway| gateway.state.incarnation);
-            if sink.wants(denial.to.node, incarnation) {
+            if sink.wants(denial.node, incarnation) {
                 sink.denied(&denial);
             }
         }

@@ -5,9 +5,19 @@ use alloc::sync::Arc;
 
 use super::Keyspace;
 use super::undo::Undo;
-use crate::script::cache::{LocalScripts, ScriptSha};
+use crate::script::cache::{LocalScripts, ScriptSha, parse_sha};
 
 impl Keyspace {
+    /// Whether the replicated cache has the script with this hex SHA-1.
+    pub(crate) fn has_replicated_script(&self, sha: &[u8]) -> bool {
+        parse_sha(sha).is_some_and(|sha| self.scripts.get(&sha).is_some())
+    }
+
+    /// The body of a script in the replicated cache or in this node's own.
+    pub(crate) fn any_script(&self, sha: &ScriptSha) -> Option<&Arc<[u8]>> {
+        self.scripts.get(sha).or_else(|| self.local_scripts.get(sha))
+    }
+
     /// Puts a script into the cache, where others may have to make room; false if there is none.
     pub(crate) fn add_script(&mut self, sha: ScriptSha, body: &[u8], is_evaled: bool) -> bool {
         let has_room = self.scripts.has_room(body);

@@ -249,9 +249,11 @@ impl Settings {
         self.write_some(into, |_, _| true);
     }
 
-    /// The same, but for those that are what they are at first.
-    pub(crate) fn write_changed(&self, into: &mut Vec<u8>) {
-        self.write_some(into, |number, value| TABLE[number].default != value);
+    /// Encodes the settings that differ from their defaults, for the first entry of a log.
+    pub fn encode_changed(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.write_some(&mut bytes, |number, value| TABLE[number].default != value);
+        bytes
     }
 
     fn write_some(&self, into: &mut Vec<u8>, is_wanted: impl Fn(usize, u64) -> bool) {

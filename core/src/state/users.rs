@@ -3,9 +3,8 @@
 use alloc::sync::Arc;
 
 use super::Keyspace;
-use super::permissions::Changed;
 use super::undo::Undo;
-use crate::acl::{Change, User};
+use crate::acl::{Change, Changed, User};
 
 impl Keyspace {
     /// Puts a user in the place of that name, or takes it out. The revision stays: no key is touched.

@@ -6,8 +6,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::base::xxh3::xxh3_128;
-use crate::commands::{Handler, lookup};
-use crate::machine::blocking::Awaits;
+use crate::spec::Awaits;
 use crate::types::value::NEVER;
 
 /// Estimated bytes of a waiter, of each of its arguments, and of each of its keys in the indexes, beside their lengths.
@@ -41,6 +40,8 @@ pub(crate) struct Waiter {
     pub(crate) again: u64,
     /// The keys it waits for, each once.
     keys: Vec<Box<[u8]>>,
+    /// Follows from the command, so snapshots do not store it.
+    awaits: Awaits,
     /// On whose behalf it waits, if that is not `default`.
     pub(crate) user: Option<Box<[u8]>>,
 }
@@ -71,10 +72,11 @@ impl Waiter {
         argv: Vec<Box<[u8]>>,
         deadline: u64,
         mut keys: Vec<Box<[u8]>>,
+        awaits: Awaits,
     ) -> Self {
         keys.sort_unstable();
         keys.dedup();
-        Self { source, db, argv, deadline, again: NEVER, keys, user: None }
+        Self { source, db, argv, deadline, again: NEVER, keys, awaits, user: None }
     }
 
     /// The most memory that it takes to block a command with these arguments, temporary copies included.
@@ -120,12 +122,6 @@ impl Waiter {
             }
         }
         out.extend_from_slice(self.user.as_deref().unwrap_or_default());
-    }
-
-    /// Whether it waits only while its keys are there.
-    fn ends_with_its_keys(&self) -> bool {
-        let handler = lookup(self.name()).map(|spec| spec.handler);
-        matches!(handler, Some(Handler::Block { awaits: Awaits::AllWhileThere, .. }))
     }
 
     fn term(&self, number: u64) -> u128 {
@@ -205,7 +201,7 @@ impl Waiters {
     fn put(&mut self, number: u64, waiter: Waiter) {
         self.bytes += waiter.used_bytes();
         self.digest = self.digest.wrapping_add(waiter.term(number));
-        let ends = waiter.ends_with_its_keys();
+        let ends = waiter.awaits == Awaits::AllWhileThere;
         for key in &waiter.keys {
             self.by_key.entry((waiter.db, key.clone())).or_default().insert(number);
             if ends {

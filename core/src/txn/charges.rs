@@ -2,10 +2,10 @@
 
 use alloc::rc::Rc;
 
-use super::{Txn, View};
+use super::{Handler, Txn, View};
 use crate::base::budget::{Budget, ELEMENT_BYTES};
 use crate::base::error::Result;
-use crate::commands::{CommandSpec, Flags, Group, group_of, keys_of};
+use crate::spec::{Categories, CommandSpec, Flags};
 use crate::state::Place;
 use crate::types::value::Content;
 
@@ -38,19 +38,19 @@ pub(crate) fn temporary_bytes(argv: &[&[u8]]) -> usize {
 
 /// Like [`temporary_bytes`], but lower for commands that are known to need less.
 #[cold]
-fn temporary_bytes_of(spec: &CommandSpec, argv: &[&[u8]]) -> usize {
-    let longest = |arguments: &mut dyn Iterator<Item = &&[u8]>| {
-        ARGUMENT_COPIES * arguments.map(|argument| argument.len()).max().unwrap_or(0)
+fn temporary_bytes_of(spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> usize {
+    let longest = |arguments: &mut dyn Iterator<Item = &[u8]>| {
+        ARGUMENT_COPIES * arguments.map(<[u8]>::len).max().unwrap_or(0)
     };
-    if matches!(spec.name, "DEL" | "UNLINK") {
-        return longest(&mut argv.iter());
+    if spec.flags.contains(Flags::ONLY_DELETES) {
+        return longest(&mut argv.iter().copied());
     }
-    if group_of(spec.name) == Some(Group::String) && argv.len() * ARGUMENT_BYTES <= SMALL_BYTES_MAX
+    if spec.categories.contains(Categories::STRING)
+        && argv.len() * ARGUMENT_BYTES <= SMALL_BYTES_MAX
     {
         // A value goes straight from the request into the state.
-        let keys = keys_of(spec, argv).unwrap_or_default();
-        return argv.len() * ARGUMENT_BYTES
-            + longest(&mut keys.iter().filter_map(|at| argv.get(*at)));
+
+        return argv.len() * ARGUMENT_BYTES + longest(&mut spec.keys.of(argv));
     }
     temporary_bytes(argv)
 }
@@ -77,7 +77,7 @@ impl Txn<'_> {
     #[inline]
     pub(super) fn charged<T>(
         &mut self,
-        spec: &CommandSpec,
+        spec: &CommandSpec<Handler>,
         argv: &[&[u8]],
         command: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<T> {
@@ -85,7 +85,7 @@ impl Txn<'_> {
         for argument in argv {
             (bytes, longest) = (bytes + argument.len(), longest.max(argument.len()));
         }
-        let stores = spec.flags.has(Flags::DENY_OOM);
+        let stores = spec.flags.contains(Flags::DENY_OOM);
         self.arguments = Arguments {
             elements: argv.len().saturating_sub(2),
             stored_bytes: if stores { bytes + argv.len() * ELEMENT_BYTES } else { 0 },

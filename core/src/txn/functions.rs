@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use super::{Txn, View};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
+use crate::script::cache::sha_text;
 use crate::script::functions::{Head, Libraries, Library, Present};
 use crate::script::{Callee, Script};
 
@@ -148,7 +149,7 @@ impl Txn<'_> {
         let found = self.libraries().function(name);
         let (library, function) = found.ok_or(ReplyError::fixed("ERR Function not found"))?;
         let (library, function) = (Arc::clone(library), function.clone());
-        let sha = core::str::from_utf8(&library.sha).unwrap_or_default();
+        let sha = sha_text(&library.sha);
         let callee = Callee { name: &function.name, sha, code: library.code() };
         let script = Script { code: callee.code, flags: function.flags, is_declared: true };
         self.run_as(script, read_only, |engine, instructions_max, host| {

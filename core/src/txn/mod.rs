@@ -1,12 +1,17 @@
 //! The interface between command handlers and the state.
 //!
-//! How commands reach the state: `View` for reads, `Txn` for writes. Handlers see nothing else.
+//! A read gets a [`View`] and a write gets a [`Txn`]; handlers see nothing else. A `Txn` records every change in the undo list, charges
+//! memory before it is allocated, and sends keyspace notifications in Redis's order. It is also the host of a running script.
 
 mod charges;
+mod database_stats;
 mod functions;
+mod handler;
 mod hyperloglog;
+mod monitor;
 mod prefetch;
 mod pubsub;
+mod run;
 mod script_calls;
 mod script_reads;
 mod scripting;
@@ -17,6 +22,12 @@ use alloc::borrow::Cow;
 use alloc::sync::Arc;
 
 pub(crate) use charges::temporary_bytes;
+pub use database_stats::DatabaseStats;
+pub(crate) use handler::Callable;
+pub use handler::{
+    BlockHandler, Blocking, Handler, NoOpHandler, NothingCame, ReadHandler, Wait, WriteHandler,
+};
+pub use monitor::{RunningScript, ScriptMonitor, Surroundings};
 
 use charges::Arguments;
 use scripting::ScriptRun;
@@ -26,16 +37,9 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::cost::Work;
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::SLOTS;
-use crate::base::reply::Reply;
 use crate::base::stamp::{Now, UnixMillis, WallOffset};
-use crate::commands::{BlockHandler, CommandSpec, Handler};
 use crate::entry::By;
-use crate::machine::blocking::Blocking;
-use crate::machine::inspect::DatabaseStats;
 use crate::script::ScriptEngine;
-use crate::script::cache::ScriptSha;
-use crate::script::monitor::ScriptMonitor;
-use crate::spec::args::Args;
 use crate::state::local::lru::PastUse;
 use crate::state::notify::Class;
 use crate::state::pubsub::{Kind, Subscriber};
@@ -44,8 +48,6 @@ use crate::state::{Keyspace, Place};
 use crate::types::collection::Collection;
 use crate::types::value::{CollectionRef, ItemRef, NEVER, TypeName, Value, ValueRef};
 
-/// What a read may answer in the log, where each node copies it.
-const REPLY_BYTES_MAX: usize = 1 << 30;
 /// What it costs to look at a key in terms of entries: it stands elsewhere than its place.
 const KEY_VISITS: usize = 2;
 
@@ -362,15 +364,10 @@ impl<'a> View<'a> {
     }
 }
 
-fn sha_key(sha: &[u8]) -> Option<ScriptSha> {
-    let mut key: ScriptSha = sha.try_into().ok()?;
-    key.make_ascii_lowercase();
-    Some(key)
-}
-
 /// Writing access while one command is applied. Every change is kept in an undo list until the command has ended.
 pub struct Txn<'a> {
     keyspace: &'a mut Keyspace,
+    commands: &'static Callable,
     db: usize,
     now: UnixMillis,
     wall_offset: WallOffset,
@@ -399,13 +396,9 @@ impl<'a> Txn<'a> {
     /// Messages are kept until the script has ended.
     pub const PUBLISHED_TOO_MUCH: ReplyError =
         ReplyError::fixed("ERR the script publishes too much at once; this message is not sent");
-    /// A reply is copied in a script, in a transaction, and where a read is logged with a later write.
-    const REPLY_TOO_LONG: ReplyError = ReplyError::fixed(
-        "ERR the reply would be too long for the log: ask for less at once, or not together with writes",
-    );
-
     pub(crate) fn new(
         keyspace: &'a mut Keyspace,
+        commands: &'static Callable,
         db: usize,
         Now { time: now, wall_offset }: Now,
         (seed, caller, by): (u64, Subscriber, Option<By<'a>>),
@@ -415,6 +408,7 @@ impl<'a> Txn<'a> {
         let script = ScriptRun::default();
         Self {
             keyspace,
+            commands,
             db,
             now,
             wall_offset,
@@ -646,6 +640,16 @@ impl<'a> Txn<'a> {
         }
     }
 
+    /// The database with this index.
+    ///
+    /// # Errors
+    /// The index is negative, or not below the setting `databases`.
+    pub(crate) fn database(&self, index: i32) -> Result<usize> {
+        let index =
+            usize::try_from(index).ok().filter(|index| *index < self.settings().databases());
+        index.ok_or(ReplyError::fixed("ERR DB index is out of range"))
+    }
+
     /// Empties one database.
     pub fn flush_db(&mut self, db: usize) {
         self.keyspace.flush(db);
@@ -684,78 +688,5 @@ impl<'a> Txn<'a> {
     /// Puts a user in the place of that name, or takes it out.
     pub(crate) fn put_user(&mut self, name: &[u8], user: Option<Arc<User>>) {
         self.keyspace.put_user(name, user);
-    }
-
-    /// Runs one command that may wait if it finds nothing.
-    #[inline]
-    pub(crate) fn run_blocking(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<Blocking> {
-        self.keyspace.tell_reads(spec, argv);
-        match spec.handler {
-            Handler::Block { run, .. } => {
-                if self.settings().events().is_on() {
-                    self.keyspace.check_notification_work(spec, argv)?;
-                }
-                self.charged(spec, argv, |txn| txn.block(run, argv))
-            }
-            _ => self.run(spec, argv).map(Blocking::Done),
-        }
-    }
-
-    fn block(&mut self, run: BlockHandler, argv: &[&[u8]]) -> Result<Blocking> {
-        self.unheard(|txn| run(txn, Args::new(argv)))
-    }
-
-    /// What a write looks up is not told of, but for what a script calls.
-    fn unheard<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
-        let lookups = self.keyspace.telling.lookups();
-        let outcome = write(self);
-        let was_script = self.engine.is_some() && self.script.calls > 0;
-        if !was_script {
-            self.keyspace.telling.forget_lookups(lookups);
-        }
-        outcome
-    }
-
-    /// Runs one command with this access.
-    #[inline(always)]
-    #[allow(clippy::inline_always)] // every write runs it, and its arguments and result are large
-    fn run(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<Reply<'static>> {
-        let handler = spec.reader(argv).map_or(spec.handler, Handler::Read);
-        if self.settings().events().is_on() {
-            self.keyspace.check_notification_work(spec, argv)?;
-        }
-        let mark = self.keyspace.mark();
-        if self.settings().hears_misses() && !self.is_local() {
-            self.keyspace.notify_missed(self.db, spec, argv, self.now.0);
-        }
-        let told = self.keyspace.mark();
-        let outcome = self.charged(spec, argv, |txn| txn.handle(handler, argv));
-        // Replicas have different budgets for reads, and must publish the same notifications.
-        let is_refused = || outcome.is_err() && !self.keyspace.budget.is_exceeded();
-        if told != mark && is_refused() && self.keyspace.mark() == told {
-            self.keyspace.roll_back(mark); // it was refused before it looked
-        }
-        outcome
-    }
-
-    fn handle(&mut self, handler: Handler, argv: &[&[u8]]) -> Result<Reply<'static>> {
-        match handler {
-            Handler::Read(read) => {
-                let reply = read(&self.view(), Args::new(argv))?;
-                if reply.bytes() > REPLY_BYTES_MAX {
-                    return Err(Self::REPLY_TOO_LONG);
-                }
-                Ok(self.keyspace.budget.own(reply))
-            }
-            Handler::Write(write)
-            | Handler::Either { write, .. }
-            | Handler::Script { write, .. }
-            | Handler::Unless { write, .. } => self.unheard(|txn| write(txn, Args::new(argv))),
-            // In a script or a transaction it can't wait.
-            Handler::Block { run, nothing, .. } => Ok(match self.block(run, argv)? {
-                Blocking::Done(reply) => reply,
-                Blocking::Wait(_) => nothing.reply(),
-            }),
-        }
     }
 }

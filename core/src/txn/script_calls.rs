@@ -1,56 +1,99 @@
 //! Checks and runs one command that a script calls, and counts it for `INFO commandstats`.
 
-use super::Txn;
-use crate::acl::Asked;
+use super::{Handler, ReadHandler, Txn};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
-use crate::commands::{
-    CommandSpec, Group, ReadHandler, SERVER_COMMAND_INSTRUCTIONS, WRONG_NUMBER_IN_SCRIPT,
-    check_arity, lookup, resolve_in_script, server_command,
-};
 use crate::spec::args::Args;
+use crate::spec::local_commands::{self, SELECT};
+use crate::spec::{CommandSpec, Flags};
+
+pub(super) const UNKNOWN_IN_SCRIPT: ReplyError =
+    ReplyError::fixed("ERR Unknown Redis command called from script");
+const WRONG_NUMBER_IN_SCRIPT: ReplyError =
+    ReplyError::fixed("ERR Wrong number of args calling Redis command from script");
+const NOT_ALLOWED_IN_SCRIPT: ReplyError =
+    ReplyError::fixed("ERR This Redis command is not allowed from script");
+
+/// The work of finding a script's version of a node-local command and formatting its reply, in script instructions.
+const SERVER_COMMAND_INSTRUCTIONS: u64 = 1000;
 
 impl Txn<'_> {
     /// Runs a command of the running script. `argv` has the command's real name.
     #[inline]
     pub(super) fn call_command(&mut self, argv: &[&[u8]]) -> Result<Reply<'static>> {
-        let spec = match resolve_in_script(argv) {
-            Ok(spec) => spec,
-            Err(error) => return self.call_unresolved(argv, error),
+        let spec = match self.commands.table.resolve(argv) {
+            Ok(spec) if !spec.flags.contains(Flags::NO_SCRIPT) => spec,
+            resolved => return self.call_unresolved(argv, resolved.ok()),
         };
         if let Err(error) = self.admit_call(spec, argv) {
             return self.reject_call(spec.name, error);
         }
-        self.keyspace.tell_reads(spec, argv);
+        self.track_reads(spec, argv);
         let outcome = self.run(spec, argv);
         self.keyspace.telling.script.count_call(spec.name, outcome.is_err());
         outcome
     }
 
-    /// Handles a call that the core's table has refused with `error`.
+    /// Handles a call for which the table has no entry that scripts may call. `forbidden` is the entry if there is one.
     #[cold]
-    fn call_unresolved(&mut self, argv: &[&[u8]], error: ReplyError) -> Result<Reply<'static>> {
-        let name = argv.first().copied().unwrap_or_default();
-        match (server_command(name), lookup(name)) {
-            (Some((group, spec)), _) => self.call_server_command(*group, spec, argv),
-            (None, Some(spec)) => self.reject_call(spec.name, error),
-            (None, None) => Err(error),
+    fn call_unresolved(
+        &mut self,
+        argv: &[&[u8]],
+        forbidden: Option<&CommandSpec<Handler>>,
+    ) -> Result<Reply<'static>> {
+        if let Some(spec) = self.script_only_command(argv) {
+            return self.call_server_command(spec, argv);
         }
+        let (table, name) = (self.commands.table, argv[0]);
+        let error = if forbidden.is_some() || local_commands::is_local(name) {
+            NOT_ALLOWED_IN_SCRIPT
+        } else if table.identify(argv).is_some() || argv.len() == 1 && table.is_container(name) {
+            WRONG_NUMBER_IN_SCRIPT
+        } else {
+            UNKNOWN_IN_SCRIPT
+        };
+        match table.get(name) {
+            Some(spec) => self.reject_call(spec.name, error),
+            None => Err(error),
+        }
+    }
+
+    /// The version that scripts get of the node-local command in `argv`, if there is one.
+    pub(super) fn script_only_command(
+        &self,
+        argv: &[&[u8]],
+    ) -> Option<&'static CommandSpec<ReadHandler>> {
+        let name = argv.first()?;
+        self.commands
+            .script_only
+            .iter()
+            .find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// The database that a call selects for the rest of its script, or `None` if the command is not `SELECT`.
+    pub(super) fn selected_database(&self, argv: &[&[u8]]) -> Option<Result<usize>> {
+        if !argv.first()?.eq_ignore_ascii_case(SELECT.name.as_bytes()) {
+            return None;
+        }
+        if argv.len() != 2 {
+            return Some(Err(WRONG_NUMBER_IN_SCRIPT));
+        }
+        Some(Args::new(argv).database_index().and_then(|index| self.database(index)))
     }
 
     fn call_server_command(
         &mut self,
-        group: Group,
+
         spec: &CommandSpec<ReadHandler>,
         argv: &[&[u8]],
     ) -> Result<Reply<'static>> {
         self.keyspace.work.run(SERVER_COMMAND_INSTRUCTIONS);
-        if check_arity(spec.name, spec.arity, argv.len()).is_err() {
+        if spec.check_arity(argv.len()).is_err() {
             return self.reject_call(spec.name, WRONG_NUMBER_IN_SCRIPT);
         }
-        let asked = Asked::new(group, spec, None, argv);
+
         if self.keyspace.is_guarded(self.by)
-            && let Err(error) = self.keyspace.permit_asked(self.attempt(), &asked)
+            && let Err(error) = self.keyspace.permit(self.attempt(), spec, argv)
         {
             return self.reject_call(spec.name, error);
         }

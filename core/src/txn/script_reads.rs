@@ -2,26 +2,13 @@
 
 use alloc::sync::Arc;
 
-use super::{Txn, View, sha_key};
+use super::{Handler, Txn, View};
 use crate::base::error::Result;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
-use crate::commands::CommandSpec;
 use crate::script::Script;
-use crate::script::cache::ScriptSha;
-use crate::state::Keyspace;
-
-impl Keyspace {
-    /// Whether the replicated cache has the script with this hex SHA-1.
-    pub(crate) fn has_replicated_script(&self, sha: &[u8]) -> bool {
-        sha_key(sha).is_some_and(|sha| self.scripts.get(&sha).is_some())
-    }
-
-    /// The body of a script in the replicated cache or in this node's own.
-    fn any_script(&self, sha: &ScriptSha) -> Option<&Arc<[u8]>> {
-        self.scripts.get(sha).or_else(|| self.local_scripts.get(sha))
-    }
-}
+use crate::script::cache::{ScriptSha, parse_sha};
+use crate::spec::CommandSpec;
 
 impl View<'_> {
     /// Whether `EVALSHA` on this node would find the script with this hex SHA-1, inside a transaction too.
@@ -32,7 +19,7 @@ impl View<'_> {
 
     /// Whether the script with this hex SHA-1 is cached on this node and has the flag `no-writes`.
     pub(crate) fn is_no_writes_script(&self, sha: &[u8]) -> bool {
-        let body = sha_key(sha).and_then(|sha| self.keyspace.any_script(&sha));
+        let body = parse_sha(sha).and_then(|sha| self.keyspace.any_script(&sha));
         body.is_some_and(|body| Script::declares_no_writes(body))
     }
 }
@@ -42,7 +29,7 @@ impl Txn<'_> {
     pub(crate) fn run_locally(
         mut self,
         clock: UnixMillis,
-        spec: &CommandSpec,
+        spec: &CommandSpec<Handler>,
         argv: &[&[u8]],
     ) -> Result<Reply<'static>> {
         self.local_clock = Some(clock);

@@ -3,22 +3,18 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Txn, sha_key};
-use crate::acl::Asked;
+use super::script_calls::UNKNOWN_IN_SCRIPT;
+use super::{Handler, RunningScript, Txn};
+use crate::acl::{Asked, Attempt, Context};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
-use crate::commands::{
-    CommandSpec, Flags, Group, Keys, OF_GATEWAYS, SELECT, UNKNOWN_IN_SCRIPT, group_of, lookup,
-    resolve, selected, server_command,
-};
 use crate::entry::aliases::Renamed;
-use crate::machine::min_replicas::{NO_REPLICAS, needs_replicas};
-use crate::script::cache::{self, ScriptSha};
-use crate::script::monitor::RunningScript;
+use crate::script::cache::{self, ScriptSha, parse_sha, sha_text};
 use crate::script::{Called, Script, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost};
+use crate::spec::local_commands::{ANY, SELECT};
+use crate::spec::{CommandSpec, Flags, Keys};
 use crate::state::Start;
-use crate::state::permissions::{Attempt, Context};
 
 /// Where a running script began, and how far it is.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,8 +49,7 @@ impl Txn<'_> {
             drop(self.use_script(&sha, true)); // of those that may be forgotten it is the last one now
             return Ok(());
         }
-        let (name, code) =
-            (core::str::from_utf8(&sha).unwrap_or_default(), Script::parse(body)?.code);
+        let (name, code) = (sha_text(&sha), Script::parse(body)?.code);
         self.with_engine(|engine, host| engine.check(name, code, host))??;
         if self.is_local() {
             self.keyspace.local_scripts.add(sha, body);
@@ -73,7 +68,7 @@ impl Txn<'_> {
         sha: &[u8],
         read_only: bool,
     ) -> Option<(ScriptSha, Arc<[u8]>)> {
-        let sha = sha_key(sha)?;
+        let sha = parse_sha(sha)?;
         Some((sha, self.use_script(&sha, read_only)?))
     }
 
@@ -93,7 +88,7 @@ impl Txn<'_> {
         read_only: bool,
     ) -> Result<Reply<'static>> {
         let script = Script::parse(body)?;
-        let sha = core::str::from_utf8(sha).unwrap_or_default();
+        let sha = sha_text(sha);
         self.run_as(script, read_only, |engine, instructions_max, host| {
             engine.run(sha, script.code, keys, argv, instructions_max, host)
         })
@@ -112,13 +107,13 @@ impl Txn<'_> {
         ) -> Result<Reply<'static>, ScriptFailure>,
     ) -> Result<Reply<'static>> {
         let script = if read_only { script.read_only()? } else { script };
-        let no_writes = script.flags.has(ScriptFlags::NO_WRITES) || self.is_local();
-        let is_full = self.keyspace.is_full() && !script.flags.has(ScriptFlags::ALLOW_OOM);
+        let no_writes = script.flags.contains(ScriptFlags::NO_WRITES) || self.is_local();
+        let is_full = self.keyspace.is_full() && !script.flags.contains(ScriptFlags::ALLOW_OOM);
         if is_full && script.is_declared && !no_writes {
             return Err(self.keyspace.out_of_memory());
         }
         if self.keyspace.lacks_replicas && script.is_declared && !no_writes {
-            return Err(NO_REPLICAS);
+            return Err(ReplyError::NO_REPLICAS);
         }
         // The script cache may have grown.
         self.keyspace.budget.leave(self.keyspace.budget.enter(), self.keyspace.held_bytes())?;
@@ -171,7 +166,7 @@ impl ScriptHost for Txn<'_> {
         self.keyspace.accesses.next_command();
         self.keyspace.telling.call(self.db, argv);
         let renamed = self.by.map_or_else(Renamed::default, |by| by.renamed);
-        let name = argv.first().copied().unwrap_or_default();
+        let name = *argv.first().expect("the engine refuses a call without arguments");
         let Some(real) = renamed.real(name) else {
             return Ok(Called { reply: Reply::Error(UNKNOWN_IN_SCRIPT), instructions: 0 });
         };
@@ -184,8 +179,11 @@ impl ScriptHost for Txn<'_> {
     }
 
     fn poll(&mut self) -> Result<()> {
-        let polled =
-            self.monitor.poll(&RunningScript { keyspace: self.keyspace, command: self.command });
+        let polled = self.monitor.poll(&RunningScript {
+            keyspace: self.keyspace,
+            table: self.commands.table,
+            command: self.command,
+        });
         if self.is_local() { polled } else { Ok(()) } // one replica must not end a script that the others finish
     }
 
@@ -193,18 +191,10 @@ impl ScriptHost for Txn<'_> {
         if !self.keyspace.is_guarded(self.by) {
             return true;
         }
-        let (name, sub) = (argv.first().copied().unwrap_or_default(), argv.get(1).copied());
-        let found = lookup(name).or_else(|| lookup(&[name, b"|", sub?].concat()));
-        let asked = match found {
-            Some(spec) => {
-                let group = group_of(spec.name).unwrap_or(Group::Server);
-                Asked::new(group, spec, Some(spec.is_write()), argv)
-            }
-            None => match server_command(name) {
-                Some((group, spec)) => Asked::new(*group, spec, None, argv),
-                // Scripts cannot call a command of the gateway. Only an unrestricted user passes the check.
-                None => Asked::new(Group::Server, &OF_GATEWAYS, None, argv),
-            },
+        let asked = match (self.commands.table.identify(argv), self.script_only_command(argv)) {
+            (Some(spec), _) => Asked::new(spec, argv),
+            (None, Some(spec)) => Asked::new(spec, argv),
+            (None, None) => Asked::new(&ANY, argv),
         };
         self.keyspace.check(self.by, &asked).is_ok()
     }
@@ -242,17 +232,17 @@ impl<'a> Txn<'a> {
     pub(crate) fn run_for_holder(&mut self, argv: &[&[u8]]) -> Result<Reply<'static>> {
         let renamed = self.by.map_or_else(Renamed::default, |by| by.renamed);
         let (name, rest) = argv.split_first().ok_or(ReplyError::SYNTAX)?;
-        let real = renamed.real(name).unwrap_or_default();
+        let real = renamed.real(name).unwrap_or_default(); // a disabled command is unknown
         let words: Vec<&[u8]> = core::iter::once(real).chain(rest.iter().copied()).collect();
-        let spec = resolve(&words)?;
-        if spec.keys == Keys::Fenced || spec.flags.has(Flags::PUB_SUB) {
+        let spec = self.commands.table.resolve(&words)?;
+        if matches!(spec.keys, Keys::Fenced { .. }) || spec.flags.contains(Flags::PUB_SUB) {
             return Err(ReplyError::fixed("ERR this command can't be fenced; it was not run"));
         }
         if self.keyspace.is_guarded(self.by) {
             let attempt = Attempt { context: Context::Multi, ..self.attempt() };
             self.keyspace.permit(attempt, spec, &words)?;
         }
-        if spec.flags.has(Flags::DENY_OOM) && self.keyspace.is_full() {
+        if spec.flags.contains(Flags::DENY_OOM) && self.keyspace.is_full() {
             return Err(self.keyspace.out_of_memory());
         }
         self.run(spec, &words)
@@ -260,7 +250,7 @@ impl<'a> Txn<'a> {
 
     /// Runs a script's call of a command by its own name.
     fn call_real(&mut self, argv: &[&[u8]]) -> Result<Called> {
-        if let Some(selected) = selected(self.keyspace.settings(), argv) {
+        if let Some(selected) = self.selected_database(argv) {
             let selected = self.permit_select(argv).and(selected);
             self.keyspace.telling.script.count_call(SELECT.name, selected.is_err());
             let reply = match selected {
@@ -287,18 +277,18 @@ impl<'a> Txn<'a> {
     }
 
     /// Checks that the running script may call a command of the core's table.
-    pub(super) fn admit_call(&mut self, spec: &CommandSpec, argv: &[&[u8]]) -> Result<()> {
-        if self.script.no_writes && spec.is_write() {
+    pub(super) fn admit_call(&mut self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> Result<()> {
+        if self.script.no_writes && spec.handler.is_write() {
             return Err(ReplyError::fixed(
                 "ERR Write commands are not allowed from read-only scripts.",
             ));
         }
-        if self.keyspace.lacks_replicas && needs_replicas(spec) {
-            return Err(NO_REPLICAS);
+        if self.keyspace.lacks_replicas && spec.writes_data() {
+            return Err(ReplyError::NO_REPLICAS);
         }
         // What has begun to write goes on: half of it would be worse than a little too much.
         let is_new = self.keyspace.mark() == self.script.start.mark;
-        if self.script.is_full && is_new && spec.flags.has(Flags::DENY_OOM) {
+        if self.script.is_full && is_new && spec.flags.contains(Flags::DENY_OOM) {
             return Err(self.keyspace.out_of_memory());
         }
         if self.keyspace.is_guarded(self.by) {
@@ -308,7 +298,12 @@ impl<'a> Txn<'a> {
     }
 
     pub(super) const fn attempt(&self) -> Attempt<'a> {
-        Attempt { by: self.by, to: self.caller, context: Context::Lua }
+        Attempt {
+            by: self.by,
+            node: self.caller.node,
+            client: self.caller.client,
+            context: Context::Lua,
+        }
     }
 
     /// SELECT is a gateway's command to everybody but scripts.
@@ -316,7 +311,6 @@ impl<'a> Txn<'a> {
         if !self.keyspace.is_guarded(self.by) {
             return Ok(());
         }
-        let asked = Asked::new(Group::Connection, &SELECT, None, argv);
-        self.keyspace.permit_asked(self.attempt(), &asked)
+        self.keyspace.permit(self.attempt(), &SELECT, argv)
     }
 }

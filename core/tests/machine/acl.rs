@@ -3,16 +3,16 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use steadfast_core::acl::{User, Users, hash_of_password};
+use steadfast_core::acl::{Changed, Denial, User, Users, hash_of_password};
 use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::commands::TABLE;
 use steadfast_core::entry::aliases::Renamed;
 use steadfast_core::entry::{
-    By, Unblock, encode_bootstrap_with, encode_register, push_by, push_command, push_transaction,
+    By, Unblock, encode_bootstrap, encode_register, push_by, push_command, push_transaction,
     push_unblock, push_with_password, raise_latest,
 };
 use steadfast_core::machine::start_config::CONFIGURE;
 use steadfast_core::machine::{Outcome, Sink};
-use steadfast_core::state::permissions::{Changed, Denial};
 use steadfast_core::state::settings::Settings;
 use steadfast_lua::Engine;
 
@@ -305,14 +305,14 @@ fn founders_bring_users() {
     let mut users = Users::default();
     let rules =
         |line: &str| line.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
-    users.define(b"default", &rules("off -@all"), false).expect("these are rules");
-    users.define(b"ops", &rules("on >secret ~* &* +@all"), false).expect("these are rules");
+    users.define(b"default", &rules("off -@all"), false, &TABLE).expect("these are rules");
+    users.define(b"ops", &rules("on >secret ~* &* +@all"), false, &TABLE).expect("these are rules");
     let mut bytes = Vec::new();
     users.write(&mut bytes);
     let mut settings = Settings::default();
     settings.set(b"notify-keyspace-events", b"KEA").expect("it is one").expect("it can be");
     let mut world = World::empty();
-    let first = encode_bootstrap_with(7, [1, 2], &settings, &bytes);
+    let first = encode_bootstrap(7, [1, 2], &settings.encode_changed(), &bytes);
     world.entry(&[first, encode_register(NODE, 1, "")]);
     assert_eq!((world.machine.users(), world.machine.settings()), (&users, &settings));
     assert!(!bytes.windows(6).any(|word| word == b"secret"));
@@ -424,13 +424,13 @@ proptest! {
         let mut user = User::new(all_channels);
         for rule in rules {
             let mut next = user.clone();
-            if next.set(rule.as_bytes(), all_channels).is_ok() {
+            if next.set(rule.as_bytes(), all_channels, &TABLE).is_ok() {
                 user = next;
             }
         }
         let mut again = User::new(false);
         for rule in user.rules() {
-            prop_assert_eq!(again.set(&rule, false), Ok(()), "{}", String::from_utf8_lossy(&rule));
+            prop_assert_eq!(again.set(&rule, false, &TABLE), Ok(()), "{}", String::from_utf8_lossy(&rule));
         }
         prop_assert_eq!(&again, &user);
     }
@@ -438,6 +438,6 @@ proptest! {
     /// Bytes that are no users are refused, and nothing panics.
     #[test]
     fn users_are_read_with_care(bytes in vec(any::<u8>(), 0..200)) {
-        drop(Users::read(&bytes));
+        drop(Users::read(&bytes, &TABLE));
     }
 }

@@ -13,11 +13,13 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use steadfast_core::acl::User;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
-use steadfast_core::commands::{CommandSpec, FAMILIES, resolve};
+use steadfast_core::commands::{FAMILIES, TABLE, resolve};
 use steadfast_core::entry::{Part, encode_entry, encode_parcel, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink};
 use steadfast_core::rdb;
+use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::settings::Settings;
+use steadfast_core::txn::Handler;
 use steadfast_generate::{Dice, extreme_call, large_data};
 
 use crate::world::{CLIENT, NO_LIMIT, NODE, Words, World, batch, words};
@@ -179,7 +181,7 @@ impl Bench {
     /// Runs a command by itself or in a transaction, or as a read if it is one.
     fn check(&mut self, command: &Words, in_transaction: bool) -> Result<(), TestCaseError> {
         let argv: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        let is_read = resolve(&argv).is_ok_and(|spec| spec.reader(&argv).is_some());
+        let is_read = resolve(&argv).is_ok_and(|spec| spec.handler.reader(&argv).is_some());
         let peak = if in_transaction {
             let mut request = Vec::new();
             push_transaction(&mut request, CLIENT, NO_LIMIT, &[], &vec![(0, command.clone()); 3]);
@@ -208,7 +210,7 @@ impl Bench {
         Ok(())
     }
 
-    fn draw(&self, spec: &'static CommandSpec, seed: u64) -> Words {
+    fn draw(&self, spec: &'static CommandSpec<Handler>, seed: u64) -> Words {
         let mut rng = TestRng::from_seed(
             RngAlgorithm::XorShift,
             &(u128::from(seed) * 0x9e37_79b9_7f4a_7c15 + 1).to_le_bytes(),
@@ -243,7 +245,7 @@ fn check_all_commands(cases: u32, rng: TestRng) {
     let mut failures = Vec::new();
     // These would remove the originals.
     let keeps_originals =
-        |spec: &&CommandSpec| !matches!(spec.name, "FLUSHALL" | "FLUSHDB" | "SWAPDB");
+        |spec: &&CommandSpec<Handler>| !matches!(spec.name, "FLUSHALL" | "FLUSHDB" | "SWAPDB");
     let (first, last): (Vec<_>, Vec<_>) =
         FAMILIES.iter().flat_map(|family| family.commands).partition(keeps_originals);
     for spec in first.into_iter().chain(last) {
@@ -308,7 +310,7 @@ fn a_long_invalid_rule_or_setting_is_refused_without_a_copy() {
     let long = "x".repeat(LONG_BYTES);
     for form in ["*", "+*", "-*", "+@*", "+config|*", "#*", "(*)"] {
         let (mut user, rule) = (User::new(false), form.replace('*', &long));
-        let (result, peak) = peak_of(|| user.set(rule.as_bytes(), false));
+        let (result, peak) = peak_of(|| user.set(rule.as_bytes(), false, &TABLE));
         assert!(result.is_err() && peak < UNCHARGED_BYTES, "{form}: {result:?}, {peak} bytes");
     }
     for name in ["maxmemory", "maxmemory-policy", "evict-protect"] {

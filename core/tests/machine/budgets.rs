@@ -1,8 +1,9 @@
 //! What scripts pay for the commands that they call, and how much they may write. An entry of the log that takes for ever would stop every
 //! replica, at each start again.
 
-use steadfast_core::commands::{CommandSpec, FAMILIES, Flags, resolve};
+use steadfast_core::commands::{FAMILIES, resolve};
 use steadfast_core::script::sha1_hex;
+use steadfast_core::spec::{CommandSpec, Flags};
 use steadfast_lua::Engine;
 
 use crate::world::{Net, World};
@@ -214,7 +215,7 @@ fn scripts_pay_for_what_they_call() {
         resolve(&argv).expect("it is a command").name
     };
     let known: Vec<&str> = HARD.iter().map(name).chain(BOUNDED.iter().copied()).collect();
-    let is_slow = |flags: Flags| !flags.has(Flags::FAST) && !flags.has(Flags::NO_SCRIPT);
+    let is_slow = |flags: Flags| !flags.contains(Flags::FAST) && !flags.contains(Flags::NO_SCRIPT);
     let specs = FAMILIES.iter().flat_map(|family| family.commands);
     for CommandSpec { name, .. } in specs.filter(|spec| is_slow(spec.flags)) {
         assert!(known.contains(name), "{name} is to be tried here, or to be known as bounded");

@@ -5,14 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
-use std::{env, fs};
 
 use goldenscript::{Command, Context, Runner};
-use steadfast_core::commands::FAMILIES;
 use steadfast_core::state::settings::Settings;
-use steadfast_generate::is_judged;
 
 use crate::redis::{Redis, Wire};
 use crate::script::{Answer, is_unordered, scripts, split, unroll};
@@ -72,7 +70,7 @@ impl Runner for Differential<'_> {
         let argv = split(&unroll(&command.name));
         let may_wait =
             steadfast_core::commands::resolve(&argv.iter().map(Vec::as_slice).collect::<Vec<_>>())
-                .is_ok_and(|spec| spec.flags.has(steadfast_core::commands::Flags::BLOCKING));
+                .is_ok_and(|spec| spec.flags.contains(steadfast_core::spec::Flags::BLOCKING));
         let answer = if may_wait { wire.ask_to_wait(&argv)? } else { Some(wire.ask(&argv)?) };
         let answer = answer.unwrap_or_else(|| {
             self.waiting.insert(name.clone());
@@ -208,28 +206,6 @@ fn redis_shows_settings_the_same() {
         };
         assert_eq!(ours, theirs, "{}", text.escape_ascii());
     }
-}
-
-/// What `table.rs` compares the table with is what Redis answers; `UPDATE_GOLDENFILES=1` writes it anew.
-#[test]
-#[ignore = "needs a real Redis"]
-fn redis_describes_its_commands_so() {
-    let mut redis = Redis::start();
-    let mut wire = redis.connect();
-    let mut lines = vec!["# COMMAND INFO of Redis 7.4: see table.rs.".to_owned()];
-    let all = FAMILIES.iter().flat_map(|family| family.commands);
-    for spec in all.filter(|spec| is_judged(spec)) {
-        lines.push(wire.command_line(spec.name).expect("Redis has every command of the table"));
-    }
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/redis/commands.txt");
-    if env::var_os("UPDATE_GOLDENFILES").is_some() {
-        fs::write(&path, lines.join("\n") + "\n").expect("the repository is writable");
-    }
-    let file = fs::read_to_string(path).expect("it is part of the repository");
-    for (ours, theirs) in file.lines().zip(&lines) {
-        assert_eq!(ours, theirs);
-    }
-    assert_eq!(file.lines().count(), lines.len());
 }
 
 /// Each command of Redis is on the page of commands, or is listed as missing on the page of differences.

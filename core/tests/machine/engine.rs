@@ -4,10 +4,10 @@
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{
-    EntryError, Part, decode_op, encode_away, encode_bootstrap, encode_entry, encode_level,
-    encode_parcel, encode_register, encode_retire, encode_tick, push_command,
+    EntryError, Part, SEMANTICS_LEVEL, decode_op, encode_away, encode_bootstrap, encode_entry,
+    encode_level, encode_parcel, encode_register, encode_retire, encode_tick, push_command,
 };
-use steadfast_core::machine::{GatewayState, SEMANTICS_LEVEL, StateMachine, WatchOutcome};
+use steadfast_core::machine::{GatewayState, StateMachine, WatchOutcome};
 use steadfast_core::state::settings::Settings;
 
 use crate::world::{Heard, NODE, Net, START, World, batch, snapshot_of, words};
@@ -100,10 +100,10 @@ fn the_second_bootstrap_is_nothing() {
     assert_eq!(world.machine.cluster_id(), 0);
     let mut settings = Settings::default();
     assert_eq!(settings.set(b"notify-keyspace-events", b"KEA"), Some(Ok(())));
-    world.entry(&[encode_bootstrap(7, [1, 2], &settings)]);
+    world.entry(&[encode_bootstrap(7, [1, 2], &settings.encode_changed(), &[])]);
     assert_eq!((world.machine.cluster_id(), world.machine.settings()), (7, &settings));
     let digest = world.machine.digest();
-    world.entry(&[encode_bootstrap(8, [3, 4], &Settings::default())]);
+    world.entry(&[encode_bootstrap(8, [3, 4], &[], &[])]);
     assert_eq!((world.machine.cluster_id(), world.machine.digest()), (7, digest));
 }
 
@@ -115,7 +115,7 @@ fn a_late_bootstrap_keeps_every_key() {
     for number in 0..50 {
         world.say(&format!("SET {{t}}{number} x PX {}", 1000 + number));
     }
-    world.entry(&[encode_bootstrap(7, [1, 2], &Settings::default())]);
+    world.entry(&[encode_bootstrap(7, [1, 2], &[], &[])]);
     assert_eq!(world.read("EXISTS {t}0 {t}25 {t}49"), ":3");
     world.now += 2000;
     world.entry(&[encode_tick()]);
@@ -775,7 +775,7 @@ fn reads_cannot_write() {
 /// The net in these tests does catch.
 #[test]
 fn the_net_catches() {
-    use steadfast_core::script::Surroundings;
+    use steadfast_core::txn::Surroundings;
     assert!(!Net::default().contain(&mut |_, _| panic!("planted")));
     assert!(Net::default().contain(&mut |_, _| ()));
 }

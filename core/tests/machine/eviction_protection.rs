@@ -217,7 +217,10 @@ fn patterns_are_part_of_the_state() {
     assert_eq!(settings.set(b"evict-protect-keys", b"lock:* celery-*"), Some(Ok(())));
     let start = |settings: &Settings| {
         let mut world = World::empty();
-        world.entry(&[encode_bootstrap(1, [2, 3], settings), encode_register(NODE, 1, "")]);
+        world.entry(&[
+            encode_bootstrap(1, [2, 3], &settings.encode_changed(), &[]),
+            encode_register(NODE, 1, ""),
+        ]);
         world
     };
     let (mut world, plain) = (start(&settings), start(&Settings::default()));

@@ -12,7 +12,6 @@ use steadfast_core::entry::{
 };
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::snapshot::Restoring;
-use steadfast_core::state::settings::Settings;
 
 use crate::world::{Heard, NODE, Words, World, batch, snapshot_of, words};
 
@@ -122,7 +121,8 @@ fn op() -> impl Strategy<Value = Vec<u8>> {
         (any::<u128>(), any::<[u64; 2]>()).prop_map(|(id, key)| encode_bootstrap(
             id,
             key,
-            &Settings::default()
+            &[],
+            &[]
         )),
         (0_u64..3, 0_u64..4, "[a-zä:0-9]{0,6}").prop_map(|(node, incarnation, announced)| {
             encode_register(node, incarnation, &announced)
@@ -186,7 +186,7 @@ proptest! {
         let again: Vec<Vec<u8>> = iter
             .map(|op| match op.expect("it was just encoded") {
                 Op::Bootstrap { cluster_id, hash_key, .. } => {
-                    encode_bootstrap(cluster_id, hash_key, &Settings::default())
+                    encode_bootstrap(cluster_id, hash_key, &[], &[])
                 }
                 Op::Register { node, incarnation, announced } => {
                     encode_register(node, incarnation, announced)

@@ -1,7 +1,8 @@
 //! Writes that applied state answers because they would change nothing. That the log agrees is held by `twins`, for random commands too.
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{FAMILIES, Handler};
+use steadfast_core::commands::FAMILIES;
+use steadfast_core::txn::Handler;
 
 use crate::twins::Twins;
 use crate::world::words;

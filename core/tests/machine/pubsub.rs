@@ -2,8 +2,8 @@
 //! Shared parts: `world`. What the commands answer stands in `scripts/pubsub`.
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::{Part, encode_parcel, encode_register, encode_retire};
-use steadfast_core::machine::{DIGEST_VERSION, Outcome, Sink, StateMachine};
+use steadfast_core::entry::{DIGEST_VERSION, Part, encode_parcel, encode_register, encode_retire};
+use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::state::pubsub::{Counts, Kind, Subscriber};
 
 use crate::world::{Heard, NODE, World, batch_of, snapshot_of, words};

@@ -132,7 +132,7 @@ impl Run<'_> {
     fn ask(&mut self, db: u16, call: &Call) -> Answer {
         let ours = Answer::of(&self.twins.ask_in(db, &call.argv));
         let words: Vec<&[u8]> = call.argv.iter().map(Vec::as_slice).collect();
-        let is_read = resolve(&words).is_ok_and(|spec| spec.reader(&words).is_some());
+        let is_read = resolve(&words).is_ok_and(|spec| spec.handler.reader(&words).is_some());
         // Only one of the twins runs the reads in the log, so their idle times differ.
         if is_read
             && !is_by_chance(call.spec.name)

@@ -3,9 +3,10 @@
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
-use steadfast_core::commands::{Handler, resolve};
+use steadfast_core::commands::resolve;
 use steadfast_core::entry::{encode_entry, encode_tick, push_command, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink};
+use steadfast_core::txn::Handler;
 
 use crate::script::Answer;
 use crate::world::{Heard, NO_LIMIT, NODE, Net, Words, World};

@@ -5,7 +5,7 @@
 use proptest::prelude::*;
 use steadfast_core::acl::{Asked, Denied, RuleError, User};
 use steadfast_core::base::glob;
-use steadfast_core::commands::{Group, resolve};
+use steadfast_core::commands::{TABLE, resolve};
 use steadfast_core::entry::push_transaction;
 use steadfast_core::rdb;
 use steadfast_lua::Engine;
@@ -133,7 +133,8 @@ fn complex_patterns_are_rejected() {
             assert!(reply.starts_with(TOO_COMPLEX), "{command} {pattern:.10}: {reply}");
         }
         for sign in ["~", "&"] {
-            let outcome = User::new(false).set(format!("{sign}{pattern}").as_bytes(), false);
+            let outcome =
+                User::new(false).set(format!("{sign}{pattern}").as_bytes(), false, &TABLE);
             assert_eq!(outcome, Err(RuleError::PatternTooComplex));
         }
     }
@@ -349,7 +350,7 @@ fn acl_rules_are_limited() {
     for (keys, expected) in [(100, Ok(())), (100_000, Err(Denied::TooMuchWork))] {
         let argv = [vec![&b"DEL"[..]], vec![&b"k4095"[..]; keys]].concat();
         let spec = resolve(&argv).expect("DEL is a command");
-        assert_eq!(user.check(&Asked::new(Group::Generic, spec, Some(true), &argv)), expected);
+        assert_eq!(user.check(&Asked::new(spec, &argv)), expected);
     }
 }
 

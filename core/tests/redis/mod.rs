@@ -14,10 +14,6 @@ use std::time::Duration;
 
 use crate::script::Answer;
 
-/// What `table.rs` compares besides arity and keys: flags, and with `@` an ACL category.
-const FLAGS: [&str; 8] =
-    ["@dangerous", "admin", "denyoom", "fast", "noscript", "pubsub", "readonly", "write"];
-
 /// What Redis has not answered by then waits.
 const SOON: Duration = Duration::from_millis(100);
 
@@ -190,28 +186,6 @@ impl Wire {
             next = self.answer()?;
         }
         Ok(messages)
-    }
-
-    /// One line of `commands.txt`: what COMMAND INFO says about a command.
-    pub fn command_line(&mut self, name: &str) -> Result<String, Box<dyn Error>> {
-        let answer = self.ask(&["COMMAND", "INFO", name].map(|word| word.as_bytes().to_vec()))?;
-        let Answer::Array(entries) = answer else { return Err("it is no list".into()) };
-        let [Answer::Array(entry)] = &entries[..] else {
-            return Err(format!("Redis has no {name}").into());
-        };
-        let [_, arity, Answer::Array(flags), first, last, step, Answer::Array(categories), ..] =
-            &entry[..]
-        else {
-            return Err(format!("an entry of another shape: {entry:?}").into());
-        };
-        let has = |flag: &&str| {
-            let word = Answer::Simple(flag.as_bytes().to_vec());
-            flags.contains(&word) || categories.contains(&word)
-        };
-        let flags: Vec<&str> = FLAGS.into_iter().filter(has).collect();
-        let [arity, first, last, step] = [arity, first, last, step].map(Answer::show);
-        let line = format!("{name} arity={arity} keys={first},{last},{step} {}", flags.join(" "));
-        Ok(line.trim_end().to_owned()) // one may have no flags
     }
 
     /// The next answer.

@@ -14,11 +14,10 @@ use steadfast_core::entry::{
 };
 use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine, WatchOutcome};
 use steadfast_core::script::functions::Function;
-use steadfast_core::script::monitor::ScriptMonitor;
-use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost, Surroundings};
+use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost};
 use steadfast_core::state::local::tracking::Touched;
 use steadfast_core::state::pubsub::Subscriber;
-use steadfast_core::state::settings::Settings;
+use steadfast_core::txn::{ScriptMonitor, Surroundings};
 
 /// The node whose gateway the tests drive.
 pub const NODE: u64 = 1;
@@ -280,8 +279,7 @@ impl World {
 
     /// Applies the first entry of a cluster.
     pub fn bootstrap(&mut self) {
-        let ops =
-            [encode_bootstrap(0xC1, [11, 22], &Settings::default()), encode_register(NODE, 1, "")];
+        let ops = [encode_bootstrap(0xC1, [11, 22], &[], &[]), encode_register(NODE, 1, "")];
         self.entry(&ops);
     }
 

@@ -24,7 +24,6 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::state::settings::Settings;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
@@ -96,9 +95,9 @@ pub struct ReplicationConfig {
     pub lease_reads: bool,
     /// Silence of a node after which the leader has the state give up what that node's clients wait for, and are subscribed to.
     pub session_time: Duration,
-    /// What all nodes share at first, if this one founds the cluster.
-    pub settings: Settings,
-    /// The ACL users that there are at first, in that case; see `steadfast_core::acl::Users::write`.
+    /// The encoded settings of the first entry, if this node bootstraps the cluster.
+    pub settings: Vec<u8>,
+    /// The encoded ACL users of that entry.
     pub users: Vec<u8>,
     /// The highest semantics level that this release knows.
     pub level: u32,

@@ -3,8 +3,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use steadfast_core::state::settings::Settings;
-
 use super::io::Known;
 use crate::membership::Membership;
 use crate::types::{Checkpoint, HardState, LogEntry, SnapshotMeta};
@@ -37,9 +35,9 @@ pub struct NodeConfig {
     pub tail_bytes: u64,
     /// See `ReplicationConfig::held_bytes`.
     pub held_bytes: u64,
-    /// What all nodes share at first, if this one founds the cluster.
-    pub settings: Settings,
-    /// The ACL users that there are at first, in that case; see `steadfast_core::acl::Users::write`.
+    /// The encoded settings of the first entry, if this node bootstraps the cluster.
+    pub settings: Vec<u8>,
+    /// The encoded ACL users of that entry.
     pub users: Vec<u8>,
     /// The highest semantics level that this release knows.
     pub level: u32,

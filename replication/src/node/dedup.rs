@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::stamp::WallOffset;
-use steadfast_core::entry::{self, Op};
-use steadfast_core::machine::FIRST_LEVEL;
+use steadfast_core::entry::{self, FIRST_LEVEL, Op};
 
 /// What the log holds of a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

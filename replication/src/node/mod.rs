@@ -705,8 +705,7 @@ impl Node {
             let draw = |n: u64| mix(self.config.seed ^ mix(n));
             let cluster_id = (u128::from(draw(1)) << 64) | u128::from(draw(2) | 1);
             let (hash_key, config) = ([draw(3), draw(4)], &self.config);
-            let op =
-                entry::encode_bootstrap_with(cluster_id, hash_key, &config.settings, &config.users);
+            let op = entry::encode_bootstrap(cluster_id, hash_key, &config.settings, &config.users);
             self.gather(self.config.node_id, Bytes::from(op));
         }
         self.note_absences();

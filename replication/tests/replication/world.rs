@@ -16,7 +16,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Op, Part};
-use steadfast_core::state::settings::Settings;
 use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, Intake, Outlet, Status};
 use steadfast_replication::driver::{self, OpenError, ReplicationConfig};
 use steadfast_replication::membership::Member;
@@ -43,7 +42,7 @@ pub fn node_config(node_id: u64) -> NodeConfig {
         tick: Duration::from_millis(30),
         lease_reads: true,
         session_time: Duration::from_secs(20),
-        settings: Settings::default(),
+        settings: Vec::new(),
         users: Vec::new(),
         level: 1,
         rejoins: None,
@@ -445,7 +444,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         heartbeat_ticks: 2,
         lease_reads: true,
         session_time: Duration::from_secs(20),
-        settings: Settings::default(),
+        settings: Vec::new(),
         users: Vec::new(),
         level: 1,
         seed: id * 77,

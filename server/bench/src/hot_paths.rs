@@ -10,7 +10,6 @@ use steadfast_core::entry::{
     Part, encode_bootstrap, encode_entry, encode_parcel, encode_register, push_command,
 };
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
-use steadfast_core::state::settings::Settings;
 use steadfast_replication::storage::{LogConfig, NodeMeta, example};
 use steadfast_replication::types::LogEntry;
 use steadfast_server::os::SpillingAllocator;
@@ -64,7 +63,7 @@ impl Node {
             replies: Replies::default(),
             sequence: 0,
         };
-        let first = encode_bootstrap(1, [2, 3], &Settings::default());
+        let first = encode_bootstrap(1, [2, 3], &[], &[]);
         node.apply(&[first, encode_register(1, 1, "")]);
         node
     }

@@ -293,7 +293,7 @@ impl Client {
         if is_open || self.session.borrow().protocol == Protocol::Resp3 {
             return false;
         }
-        let spec = steadfast_core::commands::named(argv).and_then(Result::ok);
+        let spec = steadfast_core::commands::TABLE.resolve_top_level(argv).and_then(Result::ok);
         !spec.is_some_and(|spec| is_subscription(spec.flags))
     }
 }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use steadfast_core::commands::Flags;
 use steadfast_core::machine::StateMachine;
+use steadfast_core::spec::Flags;
 use steadfast_replication::ports::Clock;
 
 use super::Client;
@@ -71,7 +71,7 @@ impl<C: Clock> Shell<C> {
         let Some(pause) = self.pause.filter(|_| !self.is_stranger(client)) else { return false };
         let Ok(found) = find(argv) else { return false };
         // Whoever is to end it may have to connect first.
-        let goes_on = found.flags().has(Flags::NO_AUTH) || GREETINGS.contains(&found.name());
+        let goes_on = found.flags().contains(Flags::NO_AUTH) || GREETINGS.contains(&found.name());
         if goes_on || client.session.borrow().ends.at_sentinel {
             return false;
         }
@@ -82,7 +82,7 @@ impl<C: Clock> Shell<C> {
 fn may_write(machine: &StateMachine, client: &Client, found: Found, argv: &[&[u8]]) -> bool {
     match found {
         Found::Core(spec) => {
-            spec.is_write()
+            spec.handler.is_write()
                 && !is_subscription(spec.flags)
                 && !machine.is_read_only_script(spec, argv)
         }

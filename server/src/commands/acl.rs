@@ -6,8 +6,10 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::Now;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys, wrong_arity};
-use steadfast_core::spec::categories::Categories;
+use steadfast_core::spec::{
+    Arity, Categories, CommandSpec, Family, Flags, Group, Keys, categories, flags, local_commands,
+    wrong_arity,
+};
 
 use super::LocalHandler::{self, Logged, Plain};
 use super::help::help;
@@ -34,9 +36,19 @@ const fn command(
     handler: LocalHandler,
     (summary, syntax, complexity): (&'static str, &'static str, &'static str),
 ) -> CommandSpec<LocalHandler> {
-    let flags = if is_admin { Flags::ADMIN.and(Flags::STALE) } else { Flags::STALE };
-    let docs = Docs { summary, syntax, since: "6.0.0", complexity };
-    CommandSpec { name, arity, keys: Keys::None, flags, handler, docs }
+    let flags = if is_admin { flags!(ADMIN | STALE) } else { Flags::STALE };
+    CommandSpec {
+        name,
+        arity,
+        keys: Keys::None,
+        flags,
+        categories: categories!(),
+        handler,
+        summary,
+        syntax,
+        since: "6.0.0",
+        complexity,
+    }
 }
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
@@ -53,18 +65,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 "O(1) since the categories and commands are a fixed set.",
             ),
         ),
-        command(
-            "ACL|DELUSER",
-            Arity::AtLeast(3),
-            true,
-            Logged(deluser),
-            (
-                "Deletes ACL users on all nodes, and terminates their connections.",
-                "username [username ...]",
-                "O(1) amortized time considering the typical user.",
-            ),
-        )
-        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_ALL_SUCCEEDED)),
+        local_commands::ACL_DELUSER.with_handler(Logged(deluser)),
         command(
             "ACL|DRYRUN",
             Arity::AtLeast(4),
@@ -95,9 +96,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             (
                 "Lists the ACL rules of a user.",
                 "username",
-                "O(N). Where N is the number of password, command and pattern rules that the user has.",
-            ),
-        ),
+                "O(N). Where N is the number of password, command and pattern rules that the user has.", ), ).with(Flags::SECRET_ARGUMENTS),
         help("ACL|HELP", "6.0.0"),
         command(
             "ACL|LIST",
@@ -110,17 +109,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 "O(N). Where N is the number of configured users.",
             ),
         ),
-        command(
-            "ACL|LOAD",
-            Arity::Exactly(2),
-            true,
-            Logged(load),
-            (
-                "Reloads the rules from this node's ACL file, on all nodes.",
-                "",
-                "O(N). Where N is the number of configured users.",
-            ),
-        ),
+        local_commands::ACL_LOAD.with_handler(Logged(load)),
         command(
             "ACL|LOG",
             Arity::AtLeast(2),
@@ -143,19 +132,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 "O(N). Where N is the number of configured users.",
             ),
         )
-        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_ALL_SUCCEEDED)),
-        command(
-            "ACL|SETUSER",
-            Arity::AtLeast(3),
-            true,
-            Logged(setuser),
-            (
-                "Creates and modifies an ACL user and its rules on all nodes.",
-                "username [rule [rule ...]]",
-                "O(N). Where N is the number of rules provided.",
-            ),
-        )
-        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_ALL_SUCCEEDED)),
+        .with(flags!(REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED)),
+        local_commands::ACL_SETUSER.with_handler(Logged(setuser)),
         command(
             "ACL|USERS",
             Arity::Exactly(2),
@@ -186,7 +164,7 @@ fn too_many_words(name: &str) -> ReplyError {
 
 fn cat(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
     let names: Result<Vec<String>> = match argv {
-        [_, _] => Ok(Categories::all_names().map(str::to_owned).collect()),
+        [_, _] => Ok(Categories::all().names().map(str::to_owned).collect()),
         [_, _, category] => {
             Categories::named(category).map(command::commands_in).ok_or_else(|| {
                 let category = category.get(..128).unwrap_or(category);

@@ -4,7 +4,9 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::spec::{
+    Arity, CommandSpec, Family, Group, Keys, categories, flags, local_commands,
+};
 
 use super::LocalHandler::{self, Plain};
 use super::config::asked;
@@ -25,158 +27,102 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "BGREWRITEAOF",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::ADMIN,
+            flags: flags!(ADMIN),
+            categories: categories!(),
             handler: Plain(bgrewriteaof),
-            docs: Docs {
-                summary: "Asynchronously saves this node's state as a snapshot, after which its log is cut short.",
-                syntax: "",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Asynchronously saves this node's state as a snapshot, after which its log is cut short.",
+            syntax: "",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "BGSAVE",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::ADMIN,
+            flags: flags!(ADMIN),
+            categories: categories!(),
             handler: Plain(bgsave),
-            docs: Docs {
-                summary: "Asynchronously writes this node's data to the RDB file.",
-                syntax: "[SCHEDULE]",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Asynchronously writes this node's data to the RDB file.",
+            syntax: "[SCHEDULE]",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "CONFIG|GET",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: flags!(ADMIN | STALE),
+            categories: categories!(),
             handler: Plain(config_get),
-            docs: Docs {
-                summary: "Returns the effective values of configuration parameters.",
-                syntax: "parameter [parameter ...]",
-                since: "2.0.0",
-                complexity: "O(N) where N is the number of parameters",
-            },
+            summary: "Returns the effective values of configuration parameters.",
+            syntax: "parameter [parameter ...]",
+            since: "2.0.0",
+            complexity: "O(N) where N is the number of parameters",
         },
         help("CONFIG|HELP", "5.0.0"),
         CommandSpec {
             name: "CONFIG|RESETSTAT",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::ADMIN
-                .and(Flags::STALE)
-                .and(Flags::REQUEST_ALL_NODES)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(ADMIN | STALE | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
+            categories: categories!(),
             handler: Plain(config_resetstat),
-            docs: Docs {
-                summary: "Resets the server's statistics.",
-                syntax: "",
-                since: "2.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Resets the server's statistics.",
+            syntax: "",
+            since: "2.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "CONFIG|REWRITE",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::ADMIN
-                .and(Flags::STALE)
-                .and(Flags::REQUEST_ALL_NODES)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(ADMIN | STALE | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
+            categories: categories!(),
             handler: Plain(config_rewrite),
-            docs: Docs {
-                summary: "Persists the effective configuration to file.",
-                syntax: "",
-                since: "2.8.0",
-                complexity: "O(1)",
-            },
+            summary: "Persists the effective configuration to file.",
+            syntax: "",
+            since: "2.8.0",
+            complexity: "O(1)",
         },
-        CommandSpec {
-            name: "CONFIG|SET",
-            arity: Arity::AtLeast(4),
-            keys: Keys::None,
-            flags: Flags::ADMIN
-                .and(Flags::STALE)
-                .and(Flags::REQUEST_ALL_NODES)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
-            handler: Plain(config_set),
-            docs: Docs {
-                summary: "Sets configuration parameters in-flight.",
-                syntax: "parameter value [parameter value ...]",
-                since: "2.0.0",
-                complexity: "O(N) where N is the number of parameters",
-            },
-        },
+        local_commands::CONFIG_SET.with_handler(Plain(config_set)),
         CommandSpec {
             name: "FENCEFLOOR",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::NO_MULTI),
+            flags: flags!(ADMIN | NO_MULTI),
+            categories: categories!(),
             handler: LocalHandler::Logged(fence_floor),
-            docs: Docs {
-                summary: "Makes all later fencing tokens higher than this one.",
-                syntax: "token",
-                since: "0.1.0",
-                complexity: "O(1)",
-            },
+            summary: "Makes all later fencing tokens higher than this one.",
+            syntax: "token",
+            since: "0.1.0",
+            complexity: "O(1)",
         },
-        CommandSpec {
-            name: "INFO",
-            arity: Arity::AtLeast(1),
-            keys: Keys::None,
-            flags: Flags::DANGEROUS
-                .and(Flags::STALE)
-                .and(Flags::NONDETERMINISTIC)
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_SPECIAL),
-            handler: Plain(info),
-            docs: Docs {
-                summary: "Returns information and statistics about the server.",
-                syntax: "[section [section ...]]",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
-        },
-        CommandSpec {
-            name: "LASTSAVE",
-            arity: Arity::Exactly(1),
-            keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::FAST).and(Flags::STALE).and(Flags::NONDETERMINISTIC),
-            handler: Plain(lastsave),
-            docs: Docs {
-                summary: "Returns the Unix timestamp of the last successful save of the RDB file.",
-                syntax: "",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
-        },
+        local_commands::INFO.with_handler(Plain(info)),
+        local_commands::LASTSAVE.with_handler(Plain(lastsave)),
         CommandSpec {
             name: "SAVE",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::NO_MULTI),
+            flags: flags!(ADMIN | NO_MULTI),
+            categories: categories!(),
             handler: LocalHandler::Await(|_| Ok(Awaited::Save)),
-            docs: Docs {
-                summary: "Writes this node's data to the RDB file, and answers when it is on the disk.",
-                syntax: "",
-                since: "1.0.0",
-                complexity: "O(N) where N is the total number of keys",
-            },
+            summary: "Writes this node's data to the RDB file, and answers when it is on the disk.",
+            syntax: "",
+            since: "1.0.0",
+            complexity: "O(N) where N is the total number of keys",
         },
         CommandSpec {
             name: "SHUTDOWN",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE.and(Flags::NO_MULTI)),
+            flags: flags!(ADMIN | STALE | NO_MULTI),
+            categories: categories!(),
             handler: Plain(shutdown),
-            docs: Docs {
-                summary: "Synchronously saves the log and shuts down this node.",
-                syntax: "[NOSAVE | SAVE]",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+
+            summary: "Synchronously saves the log and shuts down this node.",
+            syntax: "[NOSAVE | SAVE]",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
     ],
 };

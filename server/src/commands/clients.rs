@@ -4,7 +4,7 @@ use steadfast_core::acl::{DEFAULT, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
 use steadfast_core::state::pubsub::Counts;
 
 use super::LocalHandler::{self, Plain};
@@ -23,59 +23,55 @@ const NO_TIME_AT_ALL: ReplyError = ReplyError::fixed("ERR maxage should be great
 pub(super) const FAMILY: Family<LocalHandler> = Family {
     group: Group::Connection,
     commands: &[
-        help("CLIENT|HELP", "5.0.0"),
+        CommandSpec { categories: categories!(CONNECTION), ..help("CLIENT|HELP", "5.0.0") },
         CommandSpec {
             name: "CLIENT|KILL",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: flags!(ADMIN | STALE),
+            categories: categories!(CONNECTION),
             handler: Plain(kill),
-            docs: Docs {
-                summary: "Terminates open connections.",
-                syntax: "ip:port | [ID client-id] [TYPE normal | master | replica | pubsub] [USER username] [ADDR ip:port] [LADDR ip:port] \
+            summary: "Terminates open connections.",
+            syntax: "ip:port | [ID client-id] [TYPE normal | master | replica | pubsub] [USER username] [ADDR ip:port] [LADDR ip:port] \
                          [SKIPME yes | no] [MAXAGE maxage]",
-                since: "2.4.0",
-                complexity: "O(N) where N is the number of connections",
-            },
+            since: "2.4.0",
+            complexity: "O(N) where N is the number of connections",
         },
         CommandSpec {
             name: "CLIENT|PAUSE",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: flags!(ADMIN | STALE),
+            categories: categories!(CONNECTION),
             handler: Plain(pause),
-            docs: Docs {
-                summary: "Suspends commands processing.",
-                syntax: "timeout [WRITE | ALL]",
-                since: "3.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Suspends commands processing.",
+            syntax: "timeout [WRITE | ALL]",
+            since: "3.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "CLIENT|REPLY",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::STALE.and(Flags::NO_MULTI),
+            flags: flags!(STALE | NO_MULTI),
+            categories: categories!(CONNECTION),
             handler: Plain(reply),
-            docs: Docs {
-                summary: "Instructs the server whether to reply to commands.",
-                syntax: "ON | OFF | SKIP",
-                since: "3.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Instructs the server whether to reply to commands.",
+            syntax: "ON | OFF | SKIP",
+            since: "3.2.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "CLIENT|UNPAUSE",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::ADMIN.and(Flags::STALE),
+            flags: flags!(ADMIN | STALE | NO_PAUSE),
+            categories: categories!(CONNECTION),
             handler: Plain(unpause),
-            docs: Docs {
-                summary: "Resumes processing commands from paused clients.",
-                syntax: "",
-                since: "6.2.0",
-                complexity: "O(N) where N is the number of connections",
-            },
+            summary: "Resumes processing commands from paused clients.",
+            syntax: "",
+            since: "6.2.0",
+            complexity: "O(N) where N is the number of connections",
         },
     ],
 };

@@ -7,7 +7,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::key_hash::{SLOTS, slot_of};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::spec::{Arity, CommandSpec, Family, Flags, Group, Keys, categories, flags};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
@@ -25,19 +25,36 @@ const fn command(
     summary: &'static str,
     run: Run,
 ) -> CommandSpec<LocalHandler> {
-    let docs = Docs { summary, syntax, since, complexity: "O(1)" };
-    let (arity, flags) = (Arity::Exactly(words), Flags::NONE);
-    CommandSpec { name, arity, keys: Keys::None, flags, handler: Plain(run), docs }
+    let (arity, flags) = (Arity::Exactly(words), flags!());
+    CommandSpec {
+        name,
+        arity,
+        keys: Keys::None,
+        flags,
+        categories: categories!(),
+        handler: Plain(run),
+        summary,
+        syntax,
+        since,
+        complexity: "O(1)",
+    }
 }
 
-const fn fast(command: CommandSpec<LocalHandler>) -> CommandSpec<LocalHandler> {
-    CommandSpec { flags: command.flags.and(Flags::FAST), ..command }
+/// A command of this family that concerns only the connection.
+const fn connection(command: CommandSpec<LocalHandler>) -> CommandSpec<LocalHandler> {
+    CommandSpec { flags: flags!(FAST), categories: categories!(CONNECTION), ..command }
 }
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
     group: Group::Cluster,
     commands: &[
-        fast(command("ASKING", 1, ("", "3.0.0"), "Has no effect: no slot ever moves.", accepted)),
+        connection(command(
+            "ASKING",
+            1,
+            ("", "3.0.0"),
+            "Has no effect: no slot ever moves.",
+            accepted,
+        )),
         command(
             "CLUSTER|COUNTKEYSINSLOT",
             3,
@@ -82,14 +99,20 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             slots,
         )
         .with(Flags::NONDETERMINISTIC),
-        fast(command(
+        connection(command(
             "READONLY",
             1,
             ("", "3.0.0"),
             "Has no effect: every node reads, linearizably.",
             accepted,
         )),
-        fast(command("READWRITE", 1, ("", "3.0.0"), "Has no effect: every node writes.", accepted)),
+        connection(command(
+            "READWRITE",
+            1,
+            ("", "3.0.0"),
+            "Has no effect: every node writes.",
+            accepted,
+        )),
     ],
 };
 

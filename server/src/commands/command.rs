@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{self, Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::commands;
 use steadfast_core::entry::aliases::Renamed;
-use steadfast_core::spec::categories::{Categories, use_of_data};
-use steadfast_core::spec::key_flags::KeyFlags;
+use steadfast_core::spec::{
+    Arity, Categories, CommandSpec, Family, Flags, Group, KeyFlags, Keys, categories, flags,
+};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
@@ -23,93 +24,86 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "COMMAND",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::STALE.and(Flags::NONDETERMINISTIC_ORDER),
+            flags: flags!(STALE | NONDETERMINISTIC_ORDER),
+            categories: categories!(CONNECTION),
             handler: Plain(command),
-            docs: Docs {
-                summary: "Returns detailed information about all commands.",
-                syntax: "",
-                since: "2.8.13",
-                complexity: "O(N) where N is the number of commands",
-            },
+            summary: "Returns detailed information about all commands.",
+            syntax: "",
+            since: "2.8.13",
+            complexity: "O(N) where N is the number of commands",
         },
         CommandSpec {
             name: "COMMAND|COUNT",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: flags!(STALE),
+            categories: categories!(CONNECTION),
             handler: Plain(command_count),
-            docs: Docs {
-                summary: "Returns a count of commands.",
-                syntax: "",
-                since: "2.8.13",
-                complexity: "O(1)",
-            },
+            summary: "Returns a count of commands.",
+            syntax: "",
+            since: "2.8.13",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "COMMAND|DOCS",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::STALE.and(Flags::NONDETERMINISTIC_ORDER),
+            flags: flags!(STALE | DESCRIBES_COMMANDS | NONDETERMINISTIC_ORDER),
+            categories: categories!(CONNECTION),
             handler: Plain(command_docs),
-            docs: Docs {
-                summary: "Returns documentary information about commands.",
-                syntax: "[command-name [command-name ...]]",
-                since: "7.0.0",
-                complexity: "O(N) where N is the number of commands",
-            },
+            summary: "Returns documentary information about commands.",
+            syntax: "[command-name [command-name ...]]",
+            since: "7.0.0",
+            complexity: "O(N) where N is the number of commands",
         },
         CommandSpec {
             name: "COMMAND|GETKEYS",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: flags!(STALE),
+            categories: categories!(CONNECTION),
             handler: Plain(command_getkeys),
-            docs: Docs {
-                summary: "Extracts the key names from an arbitrary command.",
-                syntax: "command [arg [arg ...]]",
-                since: "2.8.13",
-                complexity: "O(N) where N is the number of arguments",
-            },
+            summary: "Extracts the key names from an arbitrary command.",
+            syntax: "command [arg [arg ...]]",
+            since: "2.8.13",
+            complexity: "O(N) where N is the number of arguments",
         },
         CommandSpec {
             name: "COMMAND|GETKEYSANDFLAGS",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: flags!(STALE),
+            categories: categories!(CONNECTION),
             handler: Plain(command_getkeysandflags),
-            docs: Docs {
-                summary: "Extracts the key names and access flags for an arbitrary command.",
-                syntax: "command [arg [arg ...]]",
-                since: "7.0.0",
-                complexity: "O(N) where N is the number of arguments",
-            },
+            summary: "Extracts the key names and access flags for an arbitrary command.",
+            syntax: "command [arg [arg ...]]",
+            since: "7.0.0",
+            complexity: "O(N) where N is the number of arguments",
         },
-        help("COMMAND|HELP", "5.0.0"),
+        CommandSpec { categories: categories!(CONNECTION), ..help("COMMAND|HELP", "5.0.0") },
         CommandSpec {
             name: "COMMAND|INFO",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::STALE.and(Flags::NONDETERMINISTIC_ORDER),
+            flags: flags!(STALE | DESCRIBES_COMMANDS | NONDETERMINISTIC_ORDER),
+            categories: categories!(CONNECTION),
             handler: Plain(command_info),
-            docs: Docs {
-                summary: "Returns information about one, multiple or all commands.",
-                syntax: "[command-name [command-name ...]]",
-                since: "2.8.13",
-                complexity: "O(N) where N is the number of commands",
-            },
+            summary: "Returns information about one, multiple or all commands.",
+            syntax: "[command-name [command-name ...]]",
+            since: "2.8.13",
+            complexity: "O(N) where N is the number of commands",
         },
         CommandSpec {
             name: "COMMAND|LIST",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::STALE.and(Flags::NONDETERMINISTIC_ORDER),
+            flags: flags!(STALE | NONDETERMINISTIC_ORDER),
+            categories: categories!(CONNECTION),
             handler: Plain(command_list),
-            docs: Docs {
-                summary: "Returns a list of command names.",
-                syntax: "[FILTERBY MODULE module-name | ACLCAT category | PATTERN pattern]",
-                since: "7.0.0",
-                complexity: "O(N) where N is the number of commands",
-            },
+            summary: "Returns a list of command names.",
+            syntax: "[FILTERBY MODULE module-name | ACLCAT category | PATTERN pattern]",
+            since: "7.0.0",
+            complexity: "O(N) where N is the number of commands",
         },
     ],
 };
@@ -118,17 +112,12 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
 #[derive(Clone)]
 struct Facts {
     name: String,
-    arity: i64,
     flags: Vec<&'static str>,
-    categories: Categories,
-    keys: (i64, i64, i64),
-    places: Keys,
-    tips: Vec<&'static str>,
     group: &'static str,
-    docs: Docs,
+    spec: CommandSpec<()>,
 }
 
-fn facts<H>(group: Group, spec: &CommandSpec<H>, write: Option<bool>) -> Facts {
+fn facts<H>(group: Group, spec: &CommandSpec<H>, is_local: bool) -> Facts {
     let known = [
         (Flags::FAST, "fast"),
         (Flags::DENY_OOM, "denyoom"),
@@ -140,33 +129,28 @@ fn facts<H>(group: Group, spec: &CommandSpec<H>, write: Option<bool>) -> Facts {
         (Flags::PUB_SUB, "pubsub"),
         (Flags::BLOCKING, "blocking"),
     ];
-    let use_of_data = use_of_data(spec.name, group, spec.flags, write);
-    let mut flags = match write {
-        _ if use_of_data == Some(true) => vec!["write"],
-        _ if use_of_data == Some(false) => vec!["readonly"],
-        Some(_) if spec.flags.has(Flags::STALE) => vec!["loading"],
-        Some(_) if group == Group::PubSub => vec!["loading", "stale"], // here they need the log
-        Some(_) => Vec::new(),
-        None if spec.name == "SELECT" => vec!["loading"], // scripts have their own
-        None => vec!["noscript", "loading"],
+    let is_scripting = spec.categories.contains(Categories::SCRIPTING);
+    let mut flags = match () {
+        () if spec.writes_data() => vec!["write"],
+        () if spec.categories.contains(Categories::READ) => vec!["readonly"],
+        () if is_local && !spec.flags.intersects(Flags::IN_SCRIPTS | Flags::NO_SCRIPT) => {
+            vec!["noscript", "loading"]
+        }
+        () if is_local || spec.flags.contains(Flags::STALE) => vec!["loading"],
+        () if group == Group::PubSub => vec!["loading", "stale"], // here they need the log
+        () => Vec::new(),
     };
-    let given = known.into_iter().filter(|(flag, _)| spec.flags.has(*flag)).map(|(_, name)| name);
-    flags.extend(given.filter(|name| write.is_some() || *name != "noscript"));
-    if group == Group::Scripting && spec.keys != Keys::None {
-        flags.extend((!spec.keys.flags(0).writes()).then_some("readonly"));
+    flags.extend(
+        known.into_iter().filter(|(flag, _)| spec.flags.contains(*flag)).map(|(_, name)| name),
+    );
+    if is_scripting && !spec.keys.is_none() {
+        flags.extend(spec.keys.flags(0).contains(KeyFlags::RO).then_some("readonly"));
         flags.push("no_mandatory_keys");
     }
-    if !matches!(spec.keys, Keys::None | Keys::Range { .. } | Keys::FirstAndRest { .. }) {
-        flags.push("movablekeys");
-    }
+    flags.extend(spec.keys.are_movable().then_some("movablekeys"));
     Facts {
         name: spec.name.to_ascii_lowercase(),
-        arity: spec.arity_number(),
         flags,
-        keys: spec.key_numbers(),
-        places: spec.keys,
-        tips: spec.flags.tips().collect(),
-        categories: Categories::of(spec.name, group, spec.flags, write),
         group: match group {
             Group::Bitmap => "bitmap",
             Group::Cluster => "cluster",
@@ -186,7 +170,7 @@ fn facts<H>(group: Group, spec: &CommandSpec<H>, write: Option<bool>) -> Facts {
             Group::String => "string",
             Group::Transactions => "transactions",
         },
-        docs: spec.docs,
+        spec: spec.with_handler(()),
     }
 }
 
@@ -195,11 +179,10 @@ fn facts<H>(group: Group, spec: &CommandSpec<H>, write: Option<bool>) -> Facts {
 fn all() -> Vec<Facts> {
     let mut all = Vec::new();
     for family in commands::FAMILIES {
-        let write = |spec: &CommandSpec| spec.is_write();
-        all.extend(family.commands.iter().map(|spec| facts(family.group, spec, Some(write(spec)))));
+        all.extend(family.commands.iter().map(|spec| facts(family.group, spec, false)));
     }
     for family in super::FAMILIES {
-        all.extend(family.commands.iter().map(|spec| facts(family.group, spec, None)));
+        all.extend(family.commands.iter().map(|spec| facts(family.group, spec, true)));
     }
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all
@@ -223,18 +206,16 @@ fn described<'a>(all: &'a [Facts], name: &str) -> Option<Cow<'a, Facts>> {
         return all.get(at).map(Cow::Borrowed);
     }
     let first = subcommands(all, name).next()?;
-    let docs = Docs { summary: "A container for subcommands.", syntax: "", ..first.docs };
-    Some(Cow::Owned(Facts {
-        name: name.to_owned(),
-        arity: -2,
-        flags: Vec::new(),
-        categories: Categories::CONTAINER,
-        keys: (0, 0, 0),
-        places: Keys::None,
-        tips: Vec::new(),
-        group: first.group,
-        docs,
-    }))
+    let spec = CommandSpec {
+        arity: Arity::AtLeast(2),
+        keys: Keys::None,
+        flags: flags!(),
+        categories: categories!(),
+        summary: "A container for subcommands.",
+        syntax: "",
+        ..first.spec
+    };
+    Some(Cow::Owned(Facts { name: name.to_owned(), flags: Vec::new(), group: first.group, spec }))
 }
 
 /// ACL CAT: the names of what is in a category, containers included.
@@ -244,7 +225,9 @@ pub(super) fn commands_in(category: Categories) -> Vec<String> {
     names.extend(all.iter().map(|facts| facts.name.clone()));
     names.sort_unstable();
     names.dedup();
-    names.retain(|name| described(&all, name).is_some_and(|it| it.categories.meets(category)));
+    names.retain(|name| {
+        described(&all, name).is_some_and(|it| it.spec.acl_categories().intersects(category))
+    });
     names
 }
 
@@ -257,23 +240,24 @@ fn subcommands<'a>(all: &'a [Facts], container: &str) -> impl Iterator<Item = &'
 }
 
 fn entry(all: &[Facts], facts: &Facts) -> Reply<'static> {
-    let (first, last, step) = facts.keys;
+    let (first, last, step) = facts.spec.keys.legacy_range();
     Reply::Array(vec![
         Reply::bulk_owned(facts.name.clone()),
-        Reply::Int(facts.arity),
+        Reply::Int(facts.spec.arity_number()),
         Reply::Set(facts.flags.iter().map(|flag| Reply::status(flag)).collect()),
         Reply::Int(first),
         Reply::Int(last),
         Reply::Int(step),
         Reply::Set(
             facts
-                .categories
+                .spec
+                .acl_categories()
                 .names()
                 .map(|name| Reply::Status(["@", name].concat().into_bytes().into()))
                 .collect(),
         ),
-        Reply::Set(facts.tips.iter().map(|tip| Reply::status(tip)).collect()),
-        Reply::Set(key_specs(facts.places)),
+        Reply::Set(facts.spec.flags.tips().map(Reply::status).collect()),
+        Reply::Set(key_specs(facts.spec.keys)),
         Reply::Array(subcommands(all, &facts.name).map(|facts| entry(all, facts)).collect()),
     ])
 }
@@ -339,13 +323,13 @@ fn docs_of<'a>(all: &[Facts], described: impl Iterator<Item = Cow<'a, Facts>>) -
     let mut docs = Vec::new();
     for facts in described {
         let mut about = vec![
-            (text("summary"), text(facts.docs.summary)),
-            (text("since"), text(facts.docs.since)),
+            (text("summary"), text(facts.spec.summary)),
+            (text("since"), text(facts.spec.since)),
             (text("group"), text(facts.group)),
-            (text("complexity"), text(facts.docs.complexity)),
+            (text("complexity"), text(facts.spec.complexity)),
         ];
-        if !facts.docs.syntax.is_empty() {
-            let words = facts.docs.syntax.split(' ').map(|word| {
+        if !facts.spec.syntax.is_empty() {
+            let words = facts.spec.syntax.split(' ').map(|word| {
                 Reply::Map(vec![
                     (text("name"), text(word)),
                     (text("type"), text("string")),
@@ -397,15 +381,15 @@ fn real_call(node: &dyn NodeFacts, argv: &[&[u8]]) -> Vec<Vec<u8>> {
 
 /// The position and the flags of each key of a call.
 fn keys_in(words: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>, ReplyError> {
-    match find(words).map(|found| found.keys(words)) {
-        Ok((keys, _)) if !keys.flags(0).is_key() => {
+    match find(words).map(|found| found.keys()) {
+        Ok(keys) if !keys.flags(0).is_key() => {
             Err(ReplyError::fixed("ERR The command has no key arguments"))
         }
         // A count that does not fit is no error here: the command needs no keys.
-        Ok((Keys::Counted { .. } | Keys::CountedPairs { .. }, positions)) => {
-            Ok(positions.unwrap_or_default())
+        Ok(keys @ (Keys::Counted { .. } | Keys::CountedPairs { .. })) => {
+            Ok(keys.with_flags(words).unwrap_or_default())
         }
-        Ok((_, positions)) => positions,
+        Ok(keys) => keys.with_flags(words),
         Err(error) if error.text().starts_with(b"ERR wrong number") => {
             Err(ReplyError::fixed("ERR Invalid number of arguments specified for command"))
         }
@@ -469,7 +453,8 @@ impl Filter {
             Self::None => true,
             Self::Module => false,
             Self::Category(category) => category.is_some_and(|category| {
-                described(all, name).is_some_and(|facts| facts.categories.meets(category))
+                described(all, name)
+                    .is_some_and(|facts| facts.spec.acl_categories().intersects(category))
             }),
             Self::Pattern(pattern) => glob::matches(pattern, name.as_bytes()),
         }

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use steadfast_core::acl::{Part, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::commands::wrong_arity;
 use steadfast_core::entry;
+use steadfast_core::spec::wrong_arity;
 use steadfast_core::state::settings::{self, Settings};
 use steadfast_replication::ports::Clock;
 

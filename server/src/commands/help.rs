@@ -1,7 +1,8 @@
 //! HELP of the containers that this node's table has: it is made from both tables.
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{self, Arity, CommandSpec, Docs, Flags, Keys, is_container_of};
+use steadfast_core::commands;
+use steadfast_core::spec::{Arity, CommandSpec, Keys, categories, flags, is_container_of};
 
 use super::LocalHandler::{self, Plain};
 use super::{LocalOutcome, NodeFacts};
@@ -13,14 +14,14 @@ pub(super) const fn help(name: &'static str, since: &'static str) -> CommandSpec
         name,
         arity: Arity::Exactly(2),
         keys: Keys::None,
-        flags: Flags::STALE,
+        flags: flags!(STALE),
+        categories: categories!(),
         handler: Plain(answer),
-        docs: Docs {
-            summary: "Returns helpful text about the different subcommands.",
-            syntax: "",
-            since,
-            complexity: "O(1)",
-        },
+
+        summary: "Returns helpful text about the different subcommands.",
+        syntax: "",
+        since,
+        complexity: "O(1)",
     }
 }
 
@@ -29,16 +30,15 @@ fn answer(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcom
     let name = String::from_utf8_lossy(container).to_ascii_uppercase();
     let mut lines =
         vec![format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:")];
-    let own = super::FAMILIES.iter().flat_map(|family| family.commands);
-    let core = commands::FAMILIES.iter().flat_map(|family| family.commands);
-    let all = own.map(|spec| (spec.name, spec.docs)).chain(core.map(|it| (it.name, it.docs)));
+    let local = super::TABLE.specs().map(|spec| spec.with_handler(()));
+    let all = local.chain(commands::TABLE.specs().map(|spec| spec.with_handler(())));
     let mut subcommands: Vec<_> =
-        all.filter(|(name, _)| is_container_of(name, container)).collect();
-    subcommands.sort_by_key(|(name, _)| *name);
-    for (name, docs) in subcommands {
-        let sub = name.split_once('|').map_or(name, |(_, sub)| sub);
-        lines.push([sub, docs.syntax].join(" ").trim_end().to_owned());
-        lines.push(["    ", docs.summary].concat());
+        all.filter(|spec| is_container_of(spec.name, container)).collect();
+    subcommands.sort_by_key(|spec| spec.name);
+    for spec in subcommands {
+        let sub = &spec.name[container.len() + 1..];
+        lines.push([sub, spec.syntax].join(" ").trim_end().to_owned());
+        lines.push(["    ", spec.summary].concat());
     }
     let lines = lines.into_iter().map(|line| Reply::Status(line.into_bytes().into()));
     LocalOutcome::Reply(Reply::Array(lines.collect()))

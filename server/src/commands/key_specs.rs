@@ -1,8 +1,7 @@
 //! Where a command's keys stand, in the form of Redis 7's key specifications: clients of a cluster find them by it.
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::Keys;
-use steadfast_core::spec::key_flags::KeyFlags;
+use steadfast_core::spec::{KeyFlags, Keys};
 
 /// A map whose names are fixed.
 fn map<const N: usize>(fields: [(&'static str, Reply<'static>); N]) -> Reply<'static> {
@@ -75,7 +74,8 @@ pub(super) fn key_specs(keys: Keys) -> Vec<Reply<'static>> {
         }
         Keys::Counted { at: count, .. } => vec![spec(flags, at(count), counted(1))],
         Keys::CountedPairs { at: count } => vec![spec(flags, at(count), counted(2))],
-        Keys::Fenced | Keys::SortReadOnly => vec![only(1), unknown(other_flags)],
+        Keys::Variable { .. } => vec![only(1)],
+        Keys::Fenced { .. } | Keys::SortReadOnly => vec![only(1), unknown(other_flags)],
         Keys::Streams { from } => vec![spec(flags, keyword("STREAMS", from), half())],
         // By BY and GET it reads keys whose names are made from elements; STORE may stand anywhere.
         Keys::Sort => vec![only(1), unknown(flags), unknown(other_flags)],

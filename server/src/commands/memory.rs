@@ -2,7 +2,7 @@
 //! none. Table first; handlers below in the same order.
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::spec::{Arity, CommandSpec, Family, Flags, Group, Keys, categories, flags};
 
 use super::LocalHandler::{self, Plain};
 use super::debug::debug;
@@ -20,8 +20,18 @@ const fn command(
     run: Run,
     (summary, syntax, since): (&'static str, &'static str, &'static str),
 ) -> CommandSpec<LocalHandler> {
-    let docs = Docs { summary, syntax, since, complexity: "O(1)" };
-    CommandSpec { name, arity, keys: Keys::None, flags, handler: Plain(run), docs }
+    CommandSpec {
+        name,
+        arity,
+        keys: Keys::None,
+        flags,
+        categories: categories!(),
+        handler: Plain(run),
+        summary,
+        syntax,
+        since,
+        complexity: "O(1)",
+    }
 }
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
@@ -30,7 +40,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
         command(
             "DEBUG",
             Arity::AtLeast(2),
-            Flags::ADMIN.and(Flags::STALE),
+            flags!(ADMIN | STALE),
             debug,
             (
                 "A container for debugging commands; it needs `enable-debug-command`.",
@@ -38,13 +48,16 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 "1.0.0",
             ),
         ),
-        command(
-            "LOLWUT",
-            Arity::AtLeast(1),
-            Flags::FAST.and(Flags::STALE),
-            lolwut,
-            ("Displays the version that this server is like.", "[VERSION version]", "5.0.0"),
-        ),
+        CommandSpec {
+            categories: categories!(READ),
+            ..command(
+                "LOLWUT",
+                Arity::AtLeast(1),
+                flags!(FAST | STALE),
+                lolwut,
+                ("Displays the version that this server is like.", "[VERSION version]", "5.0.0"),
+            )
+        },
         command(
             "MEMORY|DOCTOR",
             Arity::Exactly(2),
@@ -52,7 +65,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             doctor,
             ("Outputs a memory problems report.", "", "4.0.0"),
         )
-        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_SPECIAL)),
+        .with(flags!(NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL)),
         help("MEMORY|HELP", "4.0.0"),
         command(
             "MEMORY|MALLOC-STATS",
@@ -61,7 +74,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             malloc_stats,
             ("Returns the allocator statistics.", "", "4.0.0"),
         )
-        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_SPECIAL)),
+        .with(flags!(NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL)),
         command(
             "MEMORY|PURGE",
             Arity::Exactly(2),
@@ -69,7 +82,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             purge,
             ("Asks the allocator to release memory.", "", "4.0.0"),
         )
-        .with(Flags::REQUEST_ALL_SHARDS.and(Flags::RESPONSE_ALL_SUCCEEDED)),
+        .with(flags!(REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED)),
         command(
             "MEMORY|STATS",
             Arity::Exactly(2),
@@ -77,7 +90,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             stats,
             ("Returns details about memory usage.", "", "4.0.0"),
         )
-        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_SPECIAL)),
+        .with(flags!(NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL)),
         help("MODULE|HELP", "5.0.0"),
         command(
             "MODULE|LIST",

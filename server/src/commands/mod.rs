@@ -25,13 +25,13 @@ use steadfast_core::acl::Asked;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::commands::{
-    self, Arity, CommandSpec, Docs, Family, Flags, Group, Keys, check_arity, is_container_of,
-    unknown_subcommand, wrong_arity,
-};
+use steadfast_core::commands;
 use steadfast_core::machine::StateMachine;
-use steadfast_core::spec::key_flags::{KeyFlags, keys_with_flags};
+use steadfast_core::spec::{
+    Arity, CommandSpec, Family, Flags, Group, KeyFlags, Keys, Table, categories, flags,
+};
 use steadfast_core::state::pubsub::Counts;
+use steadfast_core::txn::Handler;
 use steadfast_replication::api::{MembershipChange, Status};
 
 pub(crate) use clients::killed_user;
@@ -207,6 +207,9 @@ pub const FAMILIES: &[Family<LocalHandler>] = &[
     sentinel::FAMILY,
 ];
 
+/// The commands of all families.
+pub(crate) static TABLE: Table<LocalHandler> = Table::new(FAMILIES);
+
 const fn transaction(
     name: &'static str,
     arity: Arity,
@@ -214,8 +217,18 @@ const fn transaction(
     handler: LocalHandler,
     (summary, syntax, since): (&'static str, &'static str, &'static str),
 ) -> CommandSpec<LocalHandler> {
-    let docs = Docs { summary, syntax, since, complexity: "O(1)" };
-    CommandSpec { name, arity, keys: Keys::None, flags, handler, docs }
+    CommandSpec {
+        name,
+        arity,
+        keys: Keys::None,
+        flags,
+        categories: categories!(TRANSACTION),
+        handler,
+        summary,
+        syntax,
+        since,
+        complexity: "O(1)",
+    }
 }
 
 const TRANSACTIONS: Family<LocalHandler> = Family {
@@ -224,28 +237,28 @@ const TRANSACTIONS: Family<LocalHandler> = Family {
         transaction(
             "DISCARD",
             Arity::Exactly(1),
-            Flags::FAST.and(Flags::STALE),
+            flags!(FAST | STALE),
             LocalHandler::Discard,
             ("Discards a transaction.", "", "2.0.0"),
         ),
         transaction(
             "EXEC",
             Arity::Exactly(1),
-            Flags::NONE,
+            flags!(CHANGES_USERS | SKIP_SLOWLOG),
             LocalHandler::Exec,
             ("Executes all commands in a transaction.", "", "1.2.0"),
         ),
         transaction(
             "MULTI",
             Arity::Exactly(1),
-            Flags::FAST.and(Flags::STALE),
+            flags!(FAST | STALE),
             LocalHandler::Multi,
             ("Starts a transaction.", "", "1.2.0"),
         ),
         transaction(
             "UNWATCH",
             Arity::Exactly(1),
-            Flags::FAST.and(Flags::STALE),
+            flags!(FAST | STALE),
             LocalHandler::Plain(unwatch),
             ("Forgets about watched keys of a transaction.", "", "2.2.0"),
         ),
@@ -253,14 +266,13 @@ const TRANSACTIONS: Family<LocalHandler> = Family {
             name: "WATCH",
             arity: Arity::AtLeast(2),
             keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO },
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(TRANSACTION),
             handler: LocalHandler::Watch,
-            docs: Docs {
-                summary: "Monitors changes to keys to determine the execution of a transaction.",
-                syntax: "key [key ...]",
-                since: "2.2.0",
-                complexity: "O(1) for every key",
-            },
+            summary: "Monitors changes to keys to determine the execution of a transaction.",
+            syntax: "key [key ...]",
+            since: "2.2.0",
+            complexity: "O(1) for every key",
         },
     ],
 };
@@ -274,7 +286,7 @@ fn unwatch(session: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOu
 /// A command found in one of the two tables.
 #[derive(Clone, Copy)]
 pub(crate) enum Found {
-    Core(&'static CommandSpec),
+    Core(&'static CommandSpec<Handler>),
     Local(&'static CommandSpec<LocalHandler>),
 }
 
@@ -282,26 +294,15 @@ impl Found {
     /// As ACL rules look at it.
     pub(crate) fn asked<'a>(self, argv: &'a [&'a [u8]]) -> Asked<'a> {
         match self {
-            Self::Core(spec) => {
-                let group = commands::group_of(spec.name).unwrap_or(Group::Server);
-                Asked::new(group, spec, Some(spec.is_write()), argv)
-            }
-            Self::Local(spec) => {
-                let has = |family: &&Family<LocalHandler>| {
-                    family.commands.iter().any(|own| own.name == spec.name)
-                };
-                let family = FAMILIES.iter().find(has);
-                let group = family.map_or(Group::Server, |family| family.group);
-                Asked::new(group, spec, None, argv)
-            }
+            Self::Core(spec) => Asked::new(spec, argv),
+            Self::Local(spec) => Asked::new(spec, argv),
         }
     }
 
-    /// How its keys are declared, and the position and flags of each key in `argv`.
-    fn keys(self, argv: &[&[u8]]) -> (Keys, Result<Vec<(usize, KeyFlags)>, ReplyError>) {
+    const fn keys(self) -> Keys {
         match self {
-            Self::Core(spec) => (spec.keys, keys_with_flags(spec, argv)),
-            Self::Local(spec) => (spec.keys, keys_with_flags(spec, argv)),
+            Self::Core(spec) => spec.keys,
+            Self::Local(spec) => spec.keys,
         }
     }
 
@@ -324,7 +325,9 @@ impl Found {
 #[inline]
 pub(crate) fn find(argv: &[&[u8]]) -> Result<Found, ReplyError> {
     // The core's table is an index and has the commands that come most often: it is asked first. No name is in both.
-    commands::named(argv).map_or_else(|| find_other(argv), |found| found.map(Found::Core))
+    commands::TABLE
+        .resolve_top_level(argv)
+        .map_or_else(|| find_other(argv), |found| found.map(Found::Core))
 }
 
 fn find_other(argv: &[&[u8]]) -> Result<Found, ReplyError> {
@@ -337,48 +340,27 @@ fn find_other(argv: &[&[u8]]) -> Result<Found, ReplyError> {
 /// The node-local command of an argv, arity checked; none if the name is not in this table.
 fn find_local(argv: &[&[u8]]) -> Option<Result<&'static CommandSpec<LocalHandler>, ReplyError>> {
     let name = argv.first()?;
-    let all = || FAMILIES.iter().flat_map(|family| family.commands);
-    if name.contains(&b'|') {
-        return None; // a subcommand has no name of its own
+    let is_container = TABLE.is_container(name);
+    match argv.get(1) {
+        Some(sub) if is_container => commands::TABLE
+            .get_subcommand(name, sub)
+            .is_none()
+            .then(|| TABLE.resolve_subcommand(argv)),
+        _ if is_container => Some(TABLE.resolve(argv)),
+        _ => TABLE.resolve_top_level(argv),
     }
-    if let Some(spec) = all().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
-        && (argv.len() == 1 || !all().any(|spec| is_container_of(spec.name, name)))
-    {
-        return Some(check_arity(spec.name, spec.arity, argv.len()).map(|()| spec));
-    }
-    if !all().any(|spec| is_container_of(spec.name, name)) {
-        return None;
-    }
-    let Some(sub) = argv.get(1) else {
-        return Some(Err(wrong_arity(&String::from_utf8_lossy(name))));
-    };
-    let fits = |spec: &&CommandSpec<LocalHandler>| {
-        let own = spec.name.as_bytes().get(name.len() + 1..).unwrap_or_default();
-        is_container_of(spec.name, name) && own.eq_ignore_ascii_case(sub)
-    };
-    Some(match all().find(fits) {
-        Some(spec) => check_arity(spec.name, spec.arity, argv.len()).map(|()| spec),
-        None if commands::lookup(&[*name, b"|", *sub].concat()).is_some() => return None, // the core's
-        None => Err(unknown_subcommand(name, sub)),
-    })
 }
 
 /// The name in one of the two tables that an argv begins with, whether the rest fits or not.
 pub(crate) fn known_name(argv: &[&[u8]]) -> Option<&'static str> {
-    let name = argv.first().filter(|name| !name.contains(&b'|'))?;
-    let sub = argv.get(1).copied().unwrap_or_default();
-    let whole = [*name, b"|", sub].concat();
-    let own = FAMILIES.iter().flat_map(|family| family.commands).map(|spec| spec.name);
-    let core = commands::FAMILIES.iter().flat_map(|family| family.commands);
-    let all = || own.clone().chain(core.clone().map(|spec| spec.name));
-    let is = |word: &[u8]| all().find(|known| known.as_bytes().eq_ignore_ascii_case(word));
-    is(&whole).or_else(|| is(name))
+    let core = commands::TABLE.identify(argv).map(|spec| spec.name);
+    core.or_else(|| TABLE.identify(argv).map(|spec| spec.name))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use steadfast_core::commands;
+    use steadfast_core::spec::local_commands;
 
     /// Names are upper case, sorted in their family, and in one table only.
     #[test]
@@ -393,7 +375,7 @@ mod tests {
                     "{} is the core's",
                     spec.name
                 );
-                assert!(!spec.docs.summary.is_empty(), "{}", spec.name);
+                assert!(!spec.summary.is_empty(), "{}", spec.name);
             }
         }
     }
@@ -406,7 +388,10 @@ mod tests {
             specs.map(|spec| spec.name.split('|').next().expect("split answers one")).collect();
         names.sort_unstable();
         names.dedup();
-        assert_eq!(names, commands::GATEWAY_COMMANDS);
+        assert_eq!(names, local_commands::LOCAL.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+        for spec in TABLE.specs() {
+            assert!(local_commands::is_known(spec.name, &commands::TABLE), "{}", spec.name);
+        }
     }
 
     /// An unknown subcommand is answered with the advice to try HELP: there is one in every container.

@@ -3,7 +3,7 @@
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
@@ -20,9 +20,19 @@ const fn command(
     run: Run,
     (summary, syntax, since): (&'static str, &'static str, &'static str),
 ) -> CommandSpec<LocalHandler> {
-    let docs = Docs { summary, syntax, since, complexity: "O(N) where N is what is told" };
-    let flags = Flags::ADMIN.and(Flags::STALE);
-    CommandSpec { name, arity, keys: Keys::None, flags, handler: Plain(run), docs }
+    let flags = flags!(ADMIN | STALE);
+    CommandSpec {
+        name,
+        arity,
+        keys: Keys::None,
+        flags,
+        categories: categories!(),
+        handler: Plain(run),
+        summary,
+        syntax,
+        since,
+        complexity: "O(N) where N is what is told",
+    }
 }
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
@@ -34,14 +44,14 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             latency_doctor,
             ("Returns a human-readable latency analysis report.", "", "2.8.13"),
         )
-        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
+        .with(flags!(NONDETERMINISTIC | REQUEST_ALL_NODES | RESPONSE_SPECIAL)),
         command(
             "LATENCY|GRAPH",
             Arity::Exactly(3),
             latency_graph,
             ("Returns a latency graph for an event.", "event", "2.8.13"),
         )
-        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
+        .with(flags!(NONDETERMINISTIC | REQUEST_ALL_NODES | RESPONSE_SPECIAL)),
         help("LATENCY|HELP", "2.8.13"),
         command(
             "LATENCY|HISTOGRAM",
@@ -53,28 +63,28 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 "7.0.0",
             ),
         )
-        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
+        .with(flags!(NONDETERMINISTIC | REQUEST_ALL_NODES | RESPONSE_SPECIAL)),
         command(
             "LATENCY|HISTORY",
             Arity::Exactly(3),
             latency_history,
             ("Returns timestamp-latency samples for an event.", "event", "2.8.13"),
         )
-        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
+        .with(flags!(NONDETERMINISTIC | REQUEST_ALL_NODES | RESPONSE_SPECIAL)),
         command(
             "LATENCY|LATEST",
             Arity::Exactly(2),
             latency_latest,
             ("Returns the latest latency samples for all events.", "", "2.8.13"),
         )
-        .with(Flags::NONDETERMINISTIC.and(Flags::REQUEST_ALL_NODES).and(Flags::RESPONSE_SPECIAL)),
+        .with(flags!(NONDETERMINISTIC | REQUEST_ALL_NODES | RESPONSE_SPECIAL)),
         command(
             "LATENCY|RESET",
             Arity::AtLeast(2),
             latency_reset,
             ("Resets the latency data for one or more events.", "[event [event ...]]", "2.8.13"),
         )
-        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_AGG_SUM)),
+        .with(flags!(REQUEST_ALL_NODES | RESPONSE_AGG_SUM)),
         command(
             "MONITOR",
             Arity::Exactly(1),
@@ -87,7 +97,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             slowlog_get,
             ("Returns the slow log's entries.", "[count]", "2.2.12"),
         )
-        .with(Flags::REQUEST_ALL_NODES.and(Flags::NONDETERMINISTIC)),
+        .with(flags!(REQUEST_ALL_NODES | NONDETERMINISTIC)),
         help("SLOWLOG|HELP", "6.2.0"),
         command(
             "SLOWLOG|LEN",
@@ -95,14 +105,14 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             slowlog_len,
             ("Returns the number of entries in the slow log.", "", "2.2.12"),
         )
-        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_AGG_SUM).and(Flags::NONDETERMINISTIC)),
+        .with(flags!(REQUEST_ALL_NODES | RESPONSE_AGG_SUM | NONDETERMINISTIC)),
         command(
             "SLOWLOG|RESET",
             Arity::Exactly(2),
             slowlog_reset,
             ("Clears all entries from the slow log.", "", "2.2.12"),
         )
-        .with(Flags::REQUEST_ALL_NODES.and(Flags::RESPONSE_ALL_SUCCEEDED)),
+        .with(flags!(REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED)),
     ],
 };
 

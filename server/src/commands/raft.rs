@@ -4,7 +4,7 @@
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
 use steadfast_replication::api::{KnownMember, MembershipChange};
 use steadfast_replication::membership::{Goal, HOST_BYTES_MAX, Member};
 
@@ -25,9 +25,19 @@ const fn command(
     summary: &'static str,
     run: Run,
 ) -> CommandSpec<LocalHandler> {
-    let docs = Docs { summary, syntax, since: "7.0.0", complexity: "O(1)" };
-    let flags = Flags::ADMIN.and(Flags::NO_MULTI);
-    CommandSpec { name, arity, keys: Keys::None, flags, handler: Plain(run), docs }
+    let flags = flags!(ADMIN | NO_MULTI | WHILE_DIVERGED);
+    CommandSpec {
+        name,
+        arity,
+        keys: Keys::None,
+        flags,
+        categories: categories!(),
+        handler: Plain(run),
+        summary,
+        syntax,
+        since: "7.0.0",
+        complexity: "O(1)",
+    }
 }
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
@@ -42,7 +52,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
         ),
         help("RAFT|HELP", "7.0.0"),
         CommandSpec {
-            flags: Flags::NONE,
+            flags: flags!(WHILE_DIVERGED),
             ..command(
                 "RAFT|NODES",
                 Arity::Exactly(2),

@@ -3,7 +3,7 @@
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
@@ -20,15 +20,18 @@ const fn sentinel(
     summary: &'static str,
     run: Run,
 ) -> CommandSpec<LocalHandler> {
-    let docs = Docs { summary, syntax, since: "2.8.4", complexity: "O(1)" };
-    let flags = Flags::ADMIN.and(Flags::NO_SCRIPT);
+    let flags = flags!(ADMIN | NO_SCRIPT);
     CommandSpec {
         name,
         arity: Arity::Exactly(words),
         keys: Keys::None,
         flags,
+        categories: categories!(),
         handler: Plain(run),
-        docs,
+        summary,
+        syntax,
+        since: "2.8.4",
+        complexity: "O(1)",
     }
 }
 

@@ -3,7 +3,7 @@
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
 
 use super::LocalHandler::{self, Plain};
 use super::{LocalOutcome, NodeFacts};
@@ -32,53 +32,49 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             name: "CLIENT|CACHING",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: flags!(STALE),
+            categories: categories!(CONNECTION),
             handler: Plain(caching),
-            docs: Docs {
-                summary: "Instructs the server whether to track the keys in the next request.",
-                syntax: "YES | NO",
-                since: "6.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Instructs the server whether to track the keys in the next request.",
+            syntax: "YES | NO",
+            since: "6.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "CLIENT|GETREDIR",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: flags!(STALE),
+            categories: categories!(CONNECTION),
             handler: Plain(getredir),
-            docs: Docs {
-                summary: "Returns the client ID to which the connection's tracking notifications are redirected.",
-                syntax: "",
-                since: "6.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the client ID to which the connection's tracking notifications are redirected.",
+            syntax: "",
+            since: "6.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "CLIENT|TRACKING",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::STALE.and(Flags::NO_MULTI),
+            flags: flags!(STALE | NO_MULTI),
+            categories: categories!(CONNECTION),
             handler: Plain(tracking),
-            docs: Docs {
-                summary: "Controls server-assisted client-side caching for the connection.",
-                syntax: "ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
-                since: "6.0.0",
-                complexity: "O(1). Some options may introduce additional complexity.",
-            },
+            summary: "Controls server-assisted client-side caching for the connection.",
+            syntax: "ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
+            since: "6.0.0",
+            complexity: "O(1). Some options may introduce additional complexity.",
         },
         CommandSpec {
             name: "CLIENT|TRACKINGINFO",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: flags!(STALE),
+            categories: categories!(CONNECTION),
             handler: Plain(trackinginfo),
-            docs: Docs {
-                summary: "Returns information about server-assisted client-side caching for the connection.",
-                syntax: "",
-                since: "6.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns information about server-assisted client-side caching for the connection.",
+            syntax: "",
+            since: "6.2.0",
+            complexity: "O(1)",
         },
     ],
 };

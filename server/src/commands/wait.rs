@@ -2,7 +2,7 @@
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
-use steadfast_core::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Keys};
+use steadfast_core::spec::{Family, Group, local_commands};
 
 use super::LocalHandler::{self, Await};
 use crate::replica::wait::{Awaited, Disks, timeout};
@@ -12,32 +12,8 @@ type Result<T> = core::result::Result<T, ReplyError>;
 pub(super) const FAMILY: Family<LocalHandler> = Family {
     group: Group::Generic,
     commands: &[
-        CommandSpec {
-            name: "WAIT",
-            arity: Arity::Exactly(3),
-            keys: Keys::None,
-            flags: Flags::BLOCKING.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_AGG_MIN),
-            handler: Await(wait),
-            docs: Docs {
-                summary: "Blocks until what the connection wrote is on the disks of other nodes.",
-                syntax: "numreplicas timeout",
-                since: "3.0.0",
-                complexity: "O(1)",
-            },
-        },
-        CommandSpec {
-            name: "WAITAOF",
-            arity: Arity::Exactly(4),
-            keys: Keys::None,
-            flags: Flags::BLOCKING.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_AGG_MIN),
-            handler: Await(wait_aof),
-            docs: Docs {
-                summary: "Blocks until what the connection wrote is on the disks of this node and of others.",
-                syntax: "numlocal numreplicas timeout",
-                since: "7.2.0",
-                complexity: "O(1)",
-            },
-        },
+        local_commands::WAIT.with_handler(Await(wait)),
+        local_commands::WAITAOF.with_handler(Await(wait_aof)),
     ],
 };
 

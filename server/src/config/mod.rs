@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use steadfast_core::acl::Users;
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::machine::SEMANTICS_LEVEL;
+use steadfast_core::entry::SEMANTICS_LEVEL;
 use steadfast_core::state::settings::{self, Settings};
 use steadfast_replication::api::CHANNEL_MESSAGES_MAX;
 use steadfast_replication::driver::ReplicationConfig;
@@ -532,7 +532,7 @@ impl Config {
             heartbeat_ticks: HEARTBEAT_TICKS,
             lease_reads: self.lease_reads,
             session_time: self.session_time(),
-            settings: self.shared_settings(),
+            settings: self.shared_settings().encode_changed(),
             users,
             level: self.level,
             seed,

@@ -1,5 +1,6 @@
 //! `rename-command`: other names for commands, or none. It holds from this node's start to its end.
 
+use steadfast_core::commands::TABLE;
 use steadfast_core::entry::aliases::Renamed;
 use steadfast_core::spec::local_commands;
 
@@ -18,7 +19,7 @@ pub(super) fn rename(config: &mut Config, words: &[String]) -> Result<(), ValueE
     let is_there = |name: &str| {
         let real = Renamed(&config.renamed).real(name.as_bytes());
         let real = real.and_then(|real| std::str::from_utf8(real).ok());
-        real.is_some_and(|real| !real.contains('|') && local_commands::is_known(real))
+        real.is_some_and(|real| !real.contains('|') && local_commands::is_known(real, &TABLE))
     };
     if !is_there(name) {
         return Err(ValueError::Invalid("No such command in rename-command"));

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use steadfast_core::acl::{DEFAULT, KEEP_PASSWORDS, Part, RuleError, Users, hash_of_password};
+use steadfast_core::commands::TABLE;
 
 use super::Config;
 use super::error::{AclFileError, ConfigError, ValidationError, ValueError};
@@ -42,7 +43,8 @@ impl Config {
                 let rules: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
                 let rules =
                     joined(&rules).map_err(|_| ConfigError::UnclosedSelector(name.clone()))?;
-                let defined = users.define(name.as_bytes(), &rules, self.hears_all_by_default);
+                let defined =
+                    users.define(name.as_bytes(), &rules, self.hears_all_by_default, &TABLE);
                 defined.map_err(|(at, why)| {
                     let rule = told(rules.get(at).map_or(&[], Vec::as_slice));
                     ConfigError::UserRule { user: name.clone(), rule, reason: why.text() }
@@ -205,7 +207,7 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Acl
                 errors.push(format!("{at}: Unmatched parenthesis in selector definition."));
             }
             Ok(rules) => {
-                if let Err((rule, why)) = users.define(name, &rules, all_channels) {
+                if let Err((rule, why)) = users.define(name, &rules, all_channels, &TABLE) {
                     errors.push(match why {
                         RuleError::Unknown => {
                             let rule = told(rules.get(rule).map_or(&[], Vec::as_slice));

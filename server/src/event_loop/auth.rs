@@ -4,14 +4,15 @@
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
-use steadfast_core::acl::{Asked, DEFAULT, Denied, PasswordHash, User, Users};
+use steadfast_core::acl::{
+    Asked, Changed, Context, DEFAULT, Denial, Denied, PasswordHash, User, Users,
+};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::commands::Flags;
 use steadfast_core::entry::aliases::Renamed;
 use steadfast_core::entry::{self, By};
 use steadfast_core::machine::StateMachine;
-use steadfast_core::state::permissions::{Changed, Context, Denial};
+use steadfast_core::spec::Flags;
 use steadfast_core::state::pubsub::{Kind, Subscriber};
 use steadfast_replication::ports::Clock;
 
@@ -213,13 +214,13 @@ impl<C: Clock> Shell<C> {
         flags: Flags,
     ) -> Result<(), ReplyError> {
         match () {
-            () if flags.has(Flags::NO_AUTH) => Ok(()),
+            () if flags.contains(Flags::NO_AUTH) => Ok(()),
             () if is_served && (is_authenticated || self.is_open()) => Ok(()),
             () if is_served || !is_authenticated && !self.config.users.is_default_open() => {
                 Err(errors::no_auth())
             }
             // What administrators do takes a permission, and nobody knows yet who has it.
-            () if flags.has(Flags::ADMIN) => Err(self.loading()),
+            () if flags.contains(Flags::ADMIN) => Err(self.loading()),
             () if is_authenticated || self.is_open() => Ok(()),
             () => Err(self.loading()),
         }
@@ -340,8 +341,8 @@ impl<C: Clock> Shell<C> {
 
     /// What the state machine has denied this node's clients.
     pub(crate) fn note_denials(&mut self, denials: Vec<Denial>) {
-        for Denial { to, context, denied, object, user } in denials {
-            let client = self.clients.get(&to.client);
+        for Denial { client, context, denied, object, user, .. } in denials {
+            let client = self.clients.get(&client);
             let client = client.map(|client| self.line_of(&client.session.borrow()));
             let (reason, client) = (Reason::Denied(denied), client.unwrap_or_default());
             self.note_refused(Refused { reason, context, object, user, client });

@@ -196,8 +196,8 @@ impl<C: Clock> Shell<C> {
         match find(argv) {
             _ if !session.authenticated => false,
             Ok(Found::Core(spec)) => {
-                let is_read =
-                    spec.reader(argv).is_some() || self.machine.is_read_only_script(spec, argv);
+                let is_read = spec.handler.reader(argv).is_some()
+                    || self.machine.is_read_only_script(spec, argv);
                 session.multi.is_none() && (logs_reads || !is_read)
             }
             Ok(Found::Local(spec)) => {

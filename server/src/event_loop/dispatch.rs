@@ -4,15 +4,15 @@
 
 use std::rc::Rc;
 
+use steadfast_core::acl::Context;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{self, CommandSpec, Handler, Keys, NoOpHandler, ReadHandler};
 use steadfast_core::entry;
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::machine::min_replicas::{NO_REPLICAS, needs_replicas};
-use steadfast_core::state::permissions::Context;
+use steadfast_core::spec::{CommandSpec, Flags};
+use steadfast_core::txn::{Handler, NoOpHandler, ReadHandler};
 use steadfast_replication::ports::Clock;
 
 use super::Shell;
@@ -97,7 +97,7 @@ impl<C: Clock> Shell<C> {
         let answered = found.and_then(|found| {
             self.admit_command(&facts, found, argv)?;
             self.activity.running = Some(Running { name: found.name(), flags: found.flags() });
-            if !matches!(found, Found::Core(spec) if spec.is_write()) {
+            if !matches!(found, Found::Core(spec) if spec.handler.is_write()) {
                 self.catch_up();
             }
             if self.is_guarded(&facts.user) {
@@ -187,7 +187,7 @@ impl<C: Clock> Shell<C> {
         }
         let early = is_planted(Canary::ServesTooEarly) && self.status.leader_id() != 0;
         let serving = facts.served || early;
-        if !serving && !flags.has(commands::Flags::STALE) {
+        if !serving && !flags.contains(Flags::STALE) {
             coverage::reached(Mark::RefusedLoading);
             return Err(self.loading());
         }
@@ -198,15 +198,14 @@ impl<C: Clock> Shell<C> {
             return Err(errors::ONLY_MONITORS);
         }
         match found {
-            Found::Core(spec) if spec.is_write() => {
+            Found::Core(spec) if spec.handler.is_write() => {
                 // The log would refuse it as well.
-                let may_grow = spec.flags.has(commands::Flags::DENY_OOM) && self.importer.is_none();
+                let may_grow = spec.flags.contains(Flags::DENY_OOM) && self.importer.is_none();
                 if may_grow && self.machine.is_full() {
                     return Err(self.refuse_when_full());
                 }
-                if self.machine.lacks_replicas() && self.importer.is_none() && needs_replicas(spec)
-                {
-                    return Err(NO_REPLICAS);
+                if self.machine.lacks_replicas() && self.importer.is_none() && spec.writes_data() {
+                    return Err(ReplyError::NO_REPLICAS);
                 }
                 self.admit_write(spec.name).or_else(|error| {
                     let is_read = !facts.in_multi && self.machine.is_read_only_script(spec, argv);
@@ -239,16 +238,22 @@ impl<C: Clock> Shell<C> {
 
     fn admit_queued(&mut self, facts: &Facts, argv: &[&[u8]]) -> Result<(), ReplyError> {
         self.admit_command(facts, find(argv)?, argv).map_err(|error| {
-            let aborts = error.text().starts_with(b"OOM ") || error == NO_REPLICAS;
+            let aborts = error.text().starts_with(b"OOM ") || error == ReplyError::NO_REPLICAS;
             if aborts { errors::exec_aborted_by(&error) } else { error }
         })?;
         self.shared_part(&mut None, argv).map(drop)
     }
 
-    fn route(&mut self, client: &Rc<Client>, facts: &Facts, spec: &CommandSpec, argv: &[&[u8]]) {
-        match spec.reader(argv) {
+    fn route(
+        &mut self,
+        client: &Rc<Client>,
+        facts: &Facts,
+        spec: &CommandSpec<Handler>,
+        argv: &[&[u8]],
+    ) {
+        match spec.handler.reader(argv) {
             // It looks at no key: it is answered as what the node knows by itself, also without a quorum.
-            Some(read) if spec.flags.has(commands::Flags::STALE) => {
+            Some(read) if spec.flags.contains(Flags::STALE) => {
                 let clock = self.log_time_at(self.activity.began);
                 let seed = self.figures.read_seed();
                 self.machine.limit_reads(self.budget.read_bytes());
@@ -273,9 +278,9 @@ impl<C: Clock> Shell<C> {
                 {
                     return;
                 }
-                let may_wait = spec.may_wait(argv);
+                let may_wait = spec.handler.may_wait(argv);
                 if may_wait
-                    && !spec.is_write()
+                    && !spec.handler.is_write()
                     && let Err(refusal) = self.admit_write(spec.name)
                 {
                     return answer(client, facts, &Reply::Error(refusal)); // others were asked before
@@ -694,7 +699,7 @@ pub(crate) fn is_http(argv: &[&[u8]]) -> bool {
 /// Whether a command is about keys, or sends a message: to Redis a client that monitors is a replica, which may do neither.
 fn touches_keys(found: Found) -> bool {
     matches!(found, Found::Core(spec)
-        if spec.keys != Keys::None || spec.is_write() && !is_subscription(spec.flags))
+        if !spec.keys.is_none() || spec.handler.is_write() && !is_subscription(spec.flags))
 }
 
 pub(crate) fn is_exec(name: &&[u8]) -> bool {
@@ -746,7 +751,7 @@ fn answer(client: &Rc<Client>, facts: &Facts, reply: &Reply<'_>) {
 /// Inside MULTI: keeps the command for EXEC.
 fn queue(client: &Rc<Client>, facts: &Facts, found: Found, argv: &[&[u8]], bytes_max: usize) {
     let mut session = client.session.borrow_mut();
-    let reply = if found.flags().has(commands::Flags::NO_MULTI) {
+    let reply = if found.flags().contains(Flags::NO_MULTI) {
         session.fail_multi();
         Reply::Error(errors::NOT_IN_MULTI)
     } else {

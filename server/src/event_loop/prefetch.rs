@@ -39,7 +39,7 @@ impl PutOff {
 
 /// Whether a command looks its key up where it arrives. Writes do where they are applied.
 pub(crate) fn reads_key(argv: &[&[u8]]) -> bool {
-    matches!(argv, [name, [_, ..], ..] if commands::lookup(name).is_some_and(|spec| !spec.is_write()))
+    matches!(argv, [name, [_, ..], ..] if commands::lookup(name).is_some_and(|spec| !spec.handler.is_write()))
 }
 
 impl<C: Clock> Shell<C> {

@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::acl::{Changed, Denial};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::commands::{CommandSpec, Flags};
 use steadfast_core::entry::Request;
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::spec::{CommandSpec, flags};
 use steadfast_core::state::local::stats::Ran;
 use steadfast_core::state::local::tracking::Touched;
-use steadfast_core::state::permissions::{Changed, Denial};
 use steadfast_core::state::pubsub::Subscriber;
+use steadfast_core::txn::Handler;
 use steadfast_replication::ports::Clock;
 
 use super::blocked::{ENDS_WAITING, Waiting, begin_to_wait, end_waiting};
@@ -32,7 +33,7 @@ use crate::stats::{Activity, Finished, Running};
 use crate::tracking::{Mail, Own, Tracking};
 
 /// A transaction, as it is counted and shown.
-pub(crate) const EXEC: Running = Running { name: "EXEC", flags: Flags::NONE };
+pub(crate) const EXEC: Running = Running { name: "EXEC", flags: flags!() };
 
 /// What a client is told of what became of its request.
 fn reply_of(outcome: Outcome<'_>) -> Reply<'_> {
@@ -193,7 +194,7 @@ impl<C: Clock> Sink for Replies<'_, C> {
         self.tell_own(reader); // it may end without an answer, and "nothing" is one that can grow old
     }
 
-    fn failed(&mut self, spec: &'static CommandSpec, error: &ReplyError) {
+    fn failed(&mut self, spec: &'static CommandSpec<Handler>, error: &ReplyError) {
         self.activity.commands.fail(spec.name, error);
     }
 

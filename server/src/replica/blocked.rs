@@ -12,8 +12,8 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::commands;
 use steadfast_core::entry::{self, Unblock};
+use steadfast_core::spec::wrong_arity;
 use steadfast_replication::ports::Clock;
 
 use crate::client::{Client, Place};
@@ -60,7 +60,7 @@ pub(crate) fn unblock_asked(argv: &[&[u8]]) -> Result<(u64, Unblock), ReplyError
         }
     };
     if argv.len() > 4 {
-        return Err(commands::wrong_arity("client|unblock"));
+        return Err(wrong_arity("client|unblock"));
     }
     let id = argv.get(2).and_then(|word| parse_int(word)).ok_or(ReplyError::NOT_AN_INTEGER)?;
     Ok((u64::try_from(id).unwrap_or(0), how))

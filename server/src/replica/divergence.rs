@@ -8,7 +8,7 @@ use std::time::Duration;
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::Flags;
+use steadfast_core::spec::Flags;
 use steadfast_replication::ports::Clock;
 use steadfast_replication::types::StateHealth;
 
@@ -33,7 +33,7 @@ impl<C: Clock> Shell<C> {
     /// Refuses a command unless it needs no data. An operator ends a dispute by removing a dead voter, so `RAFT` commands still run.
     #[cold]
     pub(crate) fn admit_while_unhealthy(&mut self, found: Found) -> Result<(), ReplyError> {
-        if found.flags().has(Flags::STALE)
+        if found.flags().contains(Flags::STALE)
             || found.name().starts_with("RAFT|")
             || is_planted(Canary::DivergedNodeServes)
         {

@@ -11,9 +11,9 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::commands::Flags;
 use steadfast_core::entry;
 use steadfast_core::machine::StateMachine;
+use steadfast_core::spec::Flags;
 use steadfast_core::state::pubsub::{Counts, Subscriber};
 use steadfast_replication::ports::Clock;
 
@@ -41,7 +41,7 @@ const LEAVE: [&[u8]; 3] = [b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"];
 
 /// Whether a command begins or ends subscriptions.
 pub(crate) const fn is_subscription(flags: Flags) -> bool {
-    flags.has(Flags::PUB_SUB.and(Flags::NO_SCRIPT))
+    flags.is_subscription()
 }
 
 /// Whether a RESP2 client with subscriptions may run a command.
@@ -54,7 +54,7 @@ pub(crate) fn pong(argv: &[&[u8]]) -> Reply<'static> {
     match argv {
         [_] => Reply::Array(vec![Reply::bulk(b"pong"), Reply::bulk(b"")]),
         [_, said] => Reply::Array(vec![Reply::bulk(b"pong"), Reply::bulk_owned(*said)]),
-        _ => Reply::Error(steadfast_core::commands::wrong_arity("ping")),
+        _ => Reply::Error(steadfast_core::spec::wrong_arity("ping")),
     }
 }
 

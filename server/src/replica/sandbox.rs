@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::script::monitor::ScriptMonitor;
-use steadfast_core::script::{ScriptEngine, Surroundings};
+use steadfast_core::script::ScriptEngine;
+use steadfast_core::txn::{ScriptMonitor, Surroundings};
 use steadfast_lua::Engine;
 
 /// The one adapter of both, also in the simulator.

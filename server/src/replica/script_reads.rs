@@ -7,12 +7,14 @@ use std::time::Duration;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::commands::{CommandSpec, resolve};
+use steadfast_core::commands::resolve;
 use steadfast_core::entry;
 use steadfast_core::machine::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
 use steadfast_core::script::report::ScriptReport;
+use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::local::tracking::Touched;
 use steadfast_core::state::pubsub::Subscriber;
+use steadfast_core::txn::Handler;
 use steadfast_replication::ports::Clock;
 
 use crate::client::Client;
@@ -124,7 +126,7 @@ impl<C: Clock> Shell<C> {
 
     /// Sends the script at the head of the reply queue through the log, because it was replaced or flushed while it waited. No later write
     /// of its connection has been proposed, as that would have taken the script along. Returns whether it was answered with an error.
-    fn propose_script(&mut self, client: &Rc<Client>, spec: &CommandSpec) -> bool {
+    fn propose_script(&mut self, client: &Rc<Client>, spec: &CommandSpec<Handler>) -> bool {
         let admitted = if self.closing {
             Err(errors::shutting_down())
         } else if self.pause.is_some() {

@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-use steadfast_core::acl::Denied;
+use steadfast_core::acl::{Context, Denied};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Now, UnixMillis};
-use steadfast_core::state::permissions::Context;
 
 /// The longest key, user name and client description that an entry keeps.
 const TEXT_BYTES_MAX: usize = 2048;

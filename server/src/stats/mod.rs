@@ -22,8 +22,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::commands::Flags;
 use steadfast_core::script::report::ScriptReport;
+use steadfast_core::spec::Flags;
 
 pub(crate) use commands::{CommandFigures, Commands};
 pub(crate) use latency::{Latency, Sample};
@@ -194,7 +194,7 @@ impl Activity {
     fn note_slow(&mut self, client: &Client, finished: &Finished<'_>, now: Duration) {
         let Finished { command, argv, took, .. } = *finished;
         let second = self.wall_us(now) / 1_000_000;
-        let event = if command.flags.has(Flags::FAST) { "fast-command" } else { "command" };
+        let event = if command.flags.contains(Flags::FAST) { "fast-command" } else { "command" };
         if took >= self.latency.threshold {
             self.latency.note(event, took, second);
         }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use steadfast_core::base::quoting::quoted;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::Flags;
 use steadfast_core::script::report::ScriptCall;
+use steadfast_core::spec::Flags;
 
 use super::{Activity, Finished, redact};
 use crate::client::Client;
@@ -41,7 +41,7 @@ impl Activity {
         now: Duration,
         limits: OutputLimits,
     ) {
-        if finished.command.flags.has(Flags::ADMIN) {
+        if finished.command.flags.contains(Flags::ADMIN) {
             return;
         }
         let address = client.session.borrow().ends.client.to_string();

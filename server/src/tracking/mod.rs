@@ -14,7 +14,7 @@ mod table;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use steadfast_core::commands::{keys_of, resolve};
+use steadfast_core::commands::resolve;
 use steadfast_core::state::local::tracking::Touched;
 
 pub(crate) use invalidate::{Mail, Own};
@@ -142,7 +142,8 @@ impl Tracking {
 
 /// The keys that a read-only command looks at. One that might write is none, though it does not with these words.
 pub(crate) fn keys_read<'a>(argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
-    let Some(spec) = resolve(argv).ok().filter(|spec| !spec.is_write()) else { return Vec::new() };
-    let places = keys_of(spec, argv).unwrap_or_default();
-    places.into_iter().filter_map(|place| argv.get(place).copied()).collect()
+    let Some(spec) = resolve(argv).ok().filter(|spec| !spec.handler.is_write()) else {
+        return Vec::new();
+    };
+    spec.keys.of(argv).collect()
 }

@@ -1,17 +1,26 @@
 //! What `COMMAND` says about keys and routing. Cluster clients, proxies and ACL tools act on it.
 
 use std::collections::BTreeMap;
+use steadfast_server::commands::FAMILIES;
 
 use steadfast_core::base::reply::Reply;
+use steadfast_core::spec::Flags;
 
-use crate::harness::{Client, said, words};
-use crate::reference::{Server, test_on_node_and_redis};
+use crate::harness::{Client, TempDir, said, words};
+use crate::reference::{Redis, Server, test_on_node_and_redis};
 
 test_on_node_and_redis!(key_flags_follow_the_arguments, tips_say_how_to_route);
 
-/// Command flags by which clients choose a node. The others describe the inner workings of a server.
-const ROUTING_FLAGS: [&str; 7] =
-    ["write", "readonly", "denyoom", "pubsub", "blocking", "movablekeys", "no_mandatory_keys"];
+/// Command flags that describe the inner workings of a server, and so differ (docs/differences-from-redis.md).
+const INTERNAL_FLAGS: [&str; 7] = [
+    "loading",
+    "stale",
+    "no_multi",
+    "allow_busy",
+    "no_async_loading",
+    "skip_monitor",
+    "skip_slowlog",
+];
 
 fn key_flags_follow_the_arguments(server: Server) {
     server.run("", |connect| {
@@ -52,26 +61,64 @@ fn tips_say_how_to_route(server: Server) {
     });
 }
 
+/// A command that only deletes or overwrites a key needs no permission to read it.
+#[test]
+fn write_permission_is_enough_to_replace_or_delete() {
+    Server::Node.run("", |connect| {
+        let mut client = connect();
+        assert_eq!(said(&mut client, "ACL SETUSER writer on nopass +@all %W~*"), "OK");
+        for call in ["MSETEX 1 k v", "DELEX k", "DELEX k IFEQ v", "DELIFEQ k v", "SET k v"] {
+            assert_eq!(said(&mut client, &format!("ACL DRYRUN writer {call}")), "OK", "{call}");
+        }
+        let denied = said(&mut client, "ACL DRYRUN writer SET k v GET");
+        assert!(denied.contains("no permissions to access the 'k' key"), "{denied}");
+    });
+}
+
+/// Each command is compared with the first of these servers that has it. Its ACL categories and key flags must also be those of Redis 8.8.
 #[test]
 #[ignore = "needs a real Redis"]
 fn commands_are_described_as_redis_describes_them() {
-    let [ours, theirs] = [Server::Node, Server::Redis]
-        .map(|server| server.run("", |connect| descriptions(&mut connect())));
-    let common: Vec<&String> = ours.keys().filter(|name| theirs.contains_key(*name)).collect();
-    assert!(common.len() > 300, "{}", common.len());
-    for name in common {
-        assert_eq!(ours[name], theirs[name], "{name}");
+    let ours = Server::Node.run("", |connect| descriptions(&mut connect()));
+    let references =
+        ["STEADFAST_REDIS", "STEADFAST_REDIS_8_8", "STEADFAST_VALKEY_9_1"].map(|variable| {
+            let dir = TempDir::new();
+            let server = Redis::start(variable, &dir, &[]);
+            descriptions(&mut server.client())
+        });
+    let mut compared = [0; 3];
+    for (name, own) in &ours {
+        if let Some(at) = references.iter().position(|all| all.contains_key(name)) {
+            assert_eq!(*own, references[at][name], "{name}");
+            compared[at] += 1;
+        }
+        if let Some(newer) = references[1].get(name) {
+            assert_eq!(
+                (&own.categories, &own.key_flags),
+                (&newer.categories, &newer.key_flags),
+                "{name} in Redis 8.8"
+            );
+        }
     }
+    assert!(compared[0] > 300 && !compared.contains(&0), "{compared:?}");
+}
+
+/// Scripts cannot call a node-local command unless they have their own version of it, whatever Redis allows.
+fn is_always_noscript(name: &str) -> bool {
+    let local = FAMILIES.iter().flat_map(|family| family.commands);
+    let mut own = local.filter(|spec| spec.name.eq_ignore_ascii_case(name));
+    own.any(|spec| !spec.flags.contains(Flags::IN_SCRIPTS))
 }
 
 #[derive(Debug, PartialEq, Eq)]
 struct Description {
     /// Arity, first key, last key and step.
     numbers: Vec<String>,
-    routing_flags: Vec<String>,
+    flags: Vec<String>,
     categories: Vec<String>,
     tips: Vec<String>,
     key_specs: Vec<String>,
+    key_flags: Vec<String>,
 }
 
 /// Every command and subcommand, by name.
@@ -92,14 +139,23 @@ fn describe(fields: &[Reply<'_>]) -> (String, Description) {
         let pairs = elements(spec).chunks(2).filter(|pair| words(&pair[0]) != "notes");
         pairs.flatten().map(words).collect::<Vec<_>>().join(" ")
     };
+    let name = words(&fields[0]);
+    let is_compared = |flag: &String| {
+        !(INTERNAL_FLAGS.contains(&&**flag) || flag == "noscript" && is_always_noscript(&name))
+    };
+    let key_flags = |spec: &Reply<'_>| {
+        let pair = elements(spec).chunks(2).find(|pair| words(&pair[0]) == "flags");
+        words(&pair.expect("a key specification has flags")[1])
+    };
     let description = Description {
         numbers: [1, 3, 4, 5].iter().map(|index| words(&fields[*index])).collect(),
-        routing_flags: sorted(2).into_iter().filter(|it| ROUTING_FLAGS.contains(&&**it)).collect(),
+        flags: sorted(2).into_iter().filter(is_compared).collect(),
         categories: sorted(6),
         tips: sorted(7),
         key_specs: elements(&fields[8]).iter().map(without_notes).collect(),
+        key_flags: elements(&fields[8]).iter().map(key_flags).collect(),
     };
-    (words(&fields[0]), description)
+    (name, description)
 }
 
 fn elements<'a>(reply: &'a Reply<'a>) -> &'a [Reply<'a>] {

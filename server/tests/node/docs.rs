@@ -5,7 +5,8 @@ use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
-use steadfast_core::commands::{self, Arity, CommandSpec, Docs, Group};
+use steadfast_core::commands;
+use steadfast_core::spec::{Arity, CommandSpec, Group};
 use steadfast_core::state::settings::Settings;
 use steadfast_server::commands::{self as local, LocalHandler};
 use steadfast_server::config::{Config, Effect, directives};
@@ -54,14 +55,12 @@ const MEMBERS: &str = "is of this server; answers OK if it is so, or else a tick
 /// One row's facts.
 struct Row {
     group: Group,
-    name: &'static str,
-    arity: Arity,
     runs: &'static str,
-    docs: Docs,
+    spec: CommandSpec<()>,
 }
 
 fn row<H>(group: Group, spec: &CommandSpec<H>, runs: &'static str) -> Row {
-    Row { group, name: spec.name, arity: spec.arity, runs, docs: spec.docs }
+    Row { group, runs, spec: spec.with_handler(()) }
 }
 
 /// Both tables, in their order.
@@ -69,8 +68,11 @@ fn rows() -> Vec<Row> {
     let mut rows = Vec::new();
     for family in commands::FAMILIES {
         rows.extend(family.commands.iter().map(|spec| {
-            let runs =
-                if spec.is_write() && !spec.name.ends_with("_RO") { "write" } else { "read" };
+            let runs = if spec.handler.is_write() && !spec.name.ends_with("_RO") {
+                "write"
+            } else {
+                "read"
+            };
             row(family.group, spec, runs)
         }));
     }
@@ -115,23 +117,24 @@ fn page() -> String {
         page += "| Command | Arguments | Arity | Since | Runs as | What it does | Note |\n";
         page += "|---|---|---|---|---|---|---|\n";
         let mut own: Vec<&Row> = rows.iter().filter(|row| row.group == group).collect();
-        own.sort_by_key(|row| row.name);
+        own.sort_by_key(|row| row.spec.name);
         shown += own.len();
         for row in own {
-            let arity = match row.arity {
+            let arity = match row.spec.arity {
                 Arity::Exactly(count) => count.to_string(),
                 Arity::AtLeast(count) => format!("-{count}"),
             };
-            let syntax = match row.docs.syntax {
+            let syntax = match row.spec.syntax {
                 "" => String::new(),
                 syntax => format!("`{}`", syntax.replace('|', "\\|")),
             };
-            let (name, docs) = (row.name.replace('|', " "), row.docs);
-            let note = NOTES.iter().find(|(name, _)| *name == row.name).map_or("", |(_, how)| how);
+            let (name, spec) = (row.spec.name.replace('|', " "), row.spec);
+            let note =
+                NOTES.iter().find(|(name, _)| *name == row.spec.name).map_or("", |(_, how)| how);
             writeln!(
                 page,
                 "| {name} | {syntax} | {arity} | {} | {} | {} | {note} |",
-                docs.since, row.runs, docs.summary
+                spec.since, row.runs, spec.summary
             )
             .expect("a string takes everything");
         }
@@ -230,7 +233,7 @@ fn pages_say_what_the_tables_say() {
 /// No command stands in the tables twice.
 #[test]
 fn names_are_given_once() {
-    let mut names: Vec<&str> = rows().iter().map(|row| row.name).collect();
+    let mut names: Vec<&str> = rows().iter().map(|row| row.spec.name).collect();
     names.sort_unstable();
     let twice = names.windows(2).find(|pair| pair[0] == pair[1]);
     assert_eq!(twice, None);
@@ -241,7 +244,7 @@ fn names_are_given_once() {
 fn notes_are_about_commands() {
     let rows = rows();
     for (at, (name, _)) in NOTES.iter().enumerate() {
-        assert!(rows.iter().any(|row| row.name == *name), "{name} is in no table");
+        assert!(rows.iter().any(|row| row.spec.name == *name), "{name} is in no table");
         assert!(!NOTES[..at].iter().any(|(other, _)| other == name), "{name} has two texts");
     }
 }
@@ -255,6 +258,6 @@ fn missing_commands_are_missing() {
     let missing: Vec<&str> = cells.flat_map(|names| names.split(", ")).collect();
     assert!(missing.contains(&"MODULE LOAD"), "{missing:?}");
     for row in rows() {
-        assert!(!missing.contains(&&*row.name.replace('|', " ")), "{} exists", row.name);
+        assert!(!missing.contains(&&*row.spec.name.replace('|', " ")), "{} exists", row.spec.name);
     }
 }

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, Part};
-use steadfast_core::state::settings::Settings;
 use steadfast_replication::membership::bootstrap::Record;
 use steadfast_replication::storage::{LogConfig, NodeMeta, example};
 use steadfast_replication::types::LogEntry;
@@ -273,7 +272,7 @@ fn a_skipped_write_does_not_shift_later_fencing_tokens() {
 
 /// The directory of a single node whose log has these entries, as (log time, operations), after one that creates the cluster.
 fn directory_with(entries: &[(u64, Vec<Vec<u8>>)]) -> TempDir {
-    let bootstrap = entry::encode_bootstrap(7, [1, 2], &Settings::default());
+    let bootstrap = entry::encode_bootstrap(7, [1, 2], &[], &[]);
     let first = (entries[0].0, vec![bootstrap, entry::encode_register(1, 1, "")]);
     let entries = (1..).zip(std::iter::once(&first).chain(entries)).map(|(index, (time, ops))| {
         let stamp = Stamp::new(UnixMillis(*time), index);

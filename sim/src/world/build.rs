@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use prost::Message as _;
-use steadfast_core::machine::SEMANTICS_LEVEL;
+use steadfast_core::entry::SEMANTICS_LEVEL;
 use steadfast_replication::membership::Member;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::wire::PeerFrame;

@@ -130,7 +130,7 @@ fn read_named<'a>(lua: Lua<'a>, named: Value<'a>) -> Result<Registration<'a>> {
 fn read_flags<'a>(lua: Lua<'a>, list: Table<'a>) -> Result<ScriptFlags> {
     list.elements().try_fold(ScriptFlags::default(), |flags, name| {
         let flag = keyword(lua, name).and_then(|name| ScriptFlags::named(&name));
-        flag.map(|flag| flags.and(flag)).ok_or(reply_error("ERR unknown flag given"))
+        flag.map(|flag| flags | flag).ok_or(reply_error("ERR unknown flag given"))
     })
 }
 

@@ -3,10 +3,9 @@
 use smallvec::SmallVec;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::{
-    FAMILIES, GATEWAY_COMMANDS, REDIS_VERSION, is_container_of, lookup,
-};
+use steadfast_core::commands::{REDIS_VERSION, TABLE};
 use steadfast_core::script::sha1_hex;
+use steadfast_core::spec::local_commands;
 
 use crate::arguments::{Result, nothing, one};
 use crate::convert;
@@ -137,18 +136,11 @@ fn acl_check_cmd(arguments: Arguments<'_>) -> Result<Results<'_>> {
 
 /// Whether the command exists, even if scripts cannot call it.
 fn is_known(command: &[&[u8]]) -> bool {
-    /// No command has a longer name.
-    const NAME_BYTES_MAX: usize = 64;
-    let [name, rest @ ..] = command else { return false };
-    let mut specs = FAMILIES.iter().flat_map(|family| family.commands);
-    if specs.any(|spec| is_container_of(spec.name, name)) {
-        return rest.first().is_none_or(|subcommand| {
-            subcommand.len() <= NAME_BYTES_MAX
-                && lookup(&[name, &b"|"[..], subcommand].concat()).is_some()
-        });
+    let name = command[0];
+    if TABLE.is_container(name) {
+        return command.len() == 1 || TABLE.identify(command).is_some();
     }
-    lookup(name).is_some_and(|spec| !spec.name.contains('|'))
-        || GATEWAY_COMMANDS.iter().any(|other| other.as_bytes().eq_ignore_ascii_case(name))
+    TABLE.identify(command).is_some() || local_commands::is_local(name)
 }
 
 fn sha1hex(arguments: Arguments<'_>) -> Result<Results<'_>> {

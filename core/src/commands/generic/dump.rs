@@ -4,41 +4,38 @@
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::rdb::{self, Refusal};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
 use crate::state::local::lru::PastUse;
-use crate::txn::{Txn, View};
+use crate::txn::{Handler, Txn, View};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::Generic,
     commands: &[
         CommandSpec {
             name: "DUMP",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONDETERMINISTIC,
+            flags: flags!(NONDETERMINISTIC),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(dump),
-            docs: Docs {
-                summary: "Returns a serialized representation of the value stored at a key.",
-                syntax: "key",
-                since: "2.6.0",
-                complexity: "O(N) where N is the number of bytes and elements of the value",
-            },
+            summary: "Returns a serialized representation of the value stored at a key.",
+            syntax: "key",
+            since: "2.6.0",
+            complexity: "O(N) where N is the number of bytes and elements of the value",
         },
         CommandSpec {
             name: "RESTORE",
             arity: Arity::AtLeast(4),
             keys: Keys::at(1, KeyFlags::OW_UPDATE),
-            flags: Flags::DENY_OOM.and(Flags::DANGEROUS),
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | KEYSPACE | DANGEROUS),
             handler: Handler::Write(restore),
-            docs: Docs {
-                summary: "Creates a key from the serialized representation of a value.",
-                syntax: "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
-                since: "2.6.0",
-                complexity: "O(N*log(N)) where N is the number of bytes and elements of the value",
-            },
+            summary: "Creates a key from the serialized representation of a value.",
+            syntax: "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
+            since: "2.6.0",
+            complexity: "O(N*log(N)) where N is the number of bytes and elements of the value",
         },
     ],
 };

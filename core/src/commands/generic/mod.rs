@@ -9,18 +9,16 @@ use alloc::vec::Vec;
 use super::options::expiry::{ExpiryOption, deadline_or_past};
 use super::options::no_op::nothing_to_delete;
 use super::options::scan::{self, ScanOptions, Scanned};
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::base::budget::REPLY_BYTES;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::error::{ReplyError, Result};
 use crate::base::glob;
 use crate::base::reply::Reply;
 use crate::spec::args::{Args, keyword};
-use crate::spec::key_flags::KeyFlags;
-use crate::state::settings::Settings;
-use crate::txn::{KeyFacts, Txn, View};
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{Handler, KeyFacts, Txn, View};
 
-pub(super) const FAMILY: Family = Family {
+pub(super) const FAMILY: Family<Handler> = Family {
     group: Group::Generic,
     commands: &[
         CommandSpec {
@@ -31,187 +29,169 @@ pub(super) const FAMILY: Family = Family {
                 last: 2,
                 flags: [KeyFlags::RO_ACCESS, KeyFlags::OW_UPDATE],
             },
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM | NOTIFIES_MISSES),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(copy),
-            docs: Docs {
-                summary: "Copies the value of a key to a new key.",
-                syntax: "source destination [DB destination-db] [REPLACE]",
-                since: "6.2.0",
-                complexity: "O(N) where N is the length of the value",
-            },
+            summary: "Copies the value of a key to a new key.",
+            syntax: "source destination [DB destination-db] [REPLACE]",
+            since: "6.2.0",
+            complexity: "O(N) where N is the length of the value",
         },
         CommandSpec {
             name: "DEL",
             arity: Arity::AtLeast(2),
             keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RM_DELETE },
-            flags: Flags::REQUEST_MULTI_SHARD.and(Flags::RESPONSE_AGG_SUM),
+            flags: flags!(ONLY_DELETES | REQUEST_MULTI_SHARD | RESPONSE_AGG_SUM),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Unless { no_op: nothing_to_delete, write: del },
-            docs: Docs {
-                summary: "Deletes one or more keys.",
-                syntax: "key [key ...]",
-                since: "1.0.0",
-                complexity: "O(N) where N is the number of keys",
-            },
+            summary: "Deletes one or more keys.",
+            syntax: "key [key ...]",
+            since: "1.0.0",
+            complexity: "O(N) where N is the number of keys",
         },
         CommandSpec {
             name: "EXISTS",
             arity: Arity::AtLeast(2),
             keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO },
-            flags: Flags::FAST.and(Flags::REQUEST_MULTI_SHARD).and(Flags::RESPONSE_AGG_SUM),
+            flags: flags!(FAST | REQUEST_MULTI_SHARD | RESPONSE_AGG_SUM),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(exists),
-            docs: Docs {
-                summary: "Determines whether one or more keys exist.",
-                syntax: "key [key ...]",
-                since: "1.0.0",
-                complexity: "O(N) where N is the number of keys",
-            },
+            summary: "Determines whether one or more keys exist.",
+            syntax: "key [key ...]",
+            since: "1.0.0",
+            complexity: "O(N) where N is the number of keys",
         },
         CommandSpec {
             name: "EXPIRE",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(expire),
-            docs: Docs {
-                summary: "Sets the expiration time of a key in seconds.",
-                syntax: "key seconds [NX | XX | GT | LT]",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Sets the expiration time of a key in seconds.",
+            syntax: "key seconds [NX | XX | GT | LT]",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "EXPIREAT",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(expireat),
-            docs: Docs {
-                summary: "Sets the expiration time of a key to a Unix timestamp.",
-                syntax: "key unix-time-seconds [NX | XX | GT | LT]",
-                since: "1.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Sets the expiration time of a key to a Unix timestamp.",
+            syntax: "key unix-time-seconds [NX | XX | GT | LT]",
+            since: "1.2.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "EXPIRETIME",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(expiretime),
-            docs: Docs {
-                summary: "Returns the expiration time of a key as a Unix timestamp.",
-                syntax: "key",
-                since: "7.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the expiration time of a key as a Unix timestamp.",
+            syntax: "key",
+            since: "7.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "KEYS",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::DANGEROUS
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::NONDETERMINISTIC_ORDER),
+            flags: flags!(REQUEST_ALL_SHARDS | NONDETERMINISTIC_ORDER),
+            categories: categories!(READ | KEYSPACE | DANGEROUS),
             handler: Handler::Read(keys),
-            docs: Docs {
-                summary: "Returns all key names that match a pattern.",
-                syntax: "pattern",
-                since: "1.0.0",
-                complexity: "O(N) where N is the number of keys in the database",
-            },
+            summary: "Returns all key names that match a pattern.",
+            syntax: "pattern",
+            since: "1.0.0",
+            complexity: "O(N) where N is the number of keys in the database",
         },
         CommandSpec {
             name: "MOVE",
             arity: Arity::Exactly(3),
             keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(move_key),
-            docs: Docs {
-                summary: "Moves a key to another database.",
-                syntax: "key db",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Moves a key to another database.",
+            syntax: "key db",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "PERSIST",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(persist),
-            docs: Docs {
-                summary: "Removes the expiration time of a key.",
-                syntax: "key",
-                since: "2.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Removes the expiration time of a key.",
+            syntax: "key",
+            since: "2.2.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "PEXPIRE",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(pexpire),
-            docs: Docs {
-                summary: "Sets the expiration time of a key in milliseconds.",
-                syntax: "key milliseconds [NX | XX | GT | LT]",
-                since: "2.6.0",
-                complexity: "O(1)",
-            },
+            summary: "Sets the expiration time of a key in milliseconds.",
+            syntax: "key milliseconds [NX | XX | GT | LT]",
+            since: "2.6.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "PEXPIREAT",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(pexpireat),
-            docs: Docs {
-                summary: "Sets the expiration time of a key to a Unix milliseconds timestamp.",
-                syntax: "key unix-time-milliseconds [NX | XX | GT | LT]",
-                since: "2.6.0",
-                complexity: "O(1)",
-            },
+            summary: "Sets the expiration time of a key to a Unix milliseconds timestamp.",
+            syntax: "key unix-time-milliseconds [NX | XX | GT | LT]",
+            since: "2.6.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "PEXPIRETIME",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(pexpiretime),
-            docs: Docs {
-                summary: "Returns the expiration time of a key as a Unix milliseconds timestamp.",
-                syntax: "key",
-                since: "7.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the expiration time of a key as a Unix milliseconds timestamp.",
+            syntax: "key",
+            since: "7.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "PTTL",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
+            flags: flags!(FAST | NONDETERMINISTIC),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(pttl),
-            docs: Docs {
-                summary: "Returns the expiration time in milliseconds of a key.",
-                syntax: "key",
-                since: "2.6.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the expiration time in milliseconds of a key.",
+            syntax: "key",
+            since: "2.6.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "RANDOMKEY",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::REQUEST_ALL_SHARDS
-                .and(Flags::RESPONSE_SPECIAL)
-                .and(Flags::NONDETERMINISTIC),
+            flags: flags!(REQUEST_ALL_SHARDS | RESPONSE_SPECIAL | NONDETERMINISTIC),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(randomkey),
-            docs: Docs {
-                summary: "Returns a random key name from the database.",
-                syntax: "",
-                since: "1.0.0",
-                complexity: "O(log N) where N is the number of slots",
-            },
+            summary: "Returns a random key name from the database.",
+            syntax: "",
+            since: "1.0.0",
+            complexity: "O(log N) where N is the number of slots",
         },
         CommandSpec {
             name: "RENAME",
@@ -221,14 +201,13 @@ pub(super) const FAMILY: Family = Family {
                 last: 2,
                 flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::OW_UPDATE],
             },
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(rename),
-            docs: Docs {
-                summary: "Renames a key and overwrites the destination.",
-                syntax: "key newkey",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Renames a key and overwrites the destination.",
+            syntax: "key newkey",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "RENAMENX",
@@ -238,79 +217,73 @@ pub(super) const FAMILY: Family = Family {
                 last: 2,
                 flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::OW_INSERT],
             },
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(renamenx),
-            docs: Docs {
-                summary: "Renames a key only when the target key name doesn't exist.",
-                syntax: "key newkey",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Renames a key only when the target key name doesn't exist.",
+            syntax: "key newkey",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "SCAN",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::NONDETERMINISTIC.and(Flags::REQUEST_SPECIAL).and(Flags::RESPONSE_SPECIAL),
+            flags: flags!(NONDETERMINISTIC | REQUEST_SPECIAL | RESPONSE_SPECIAL),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(scan),
-            docs: Docs {
-                summary: "Iterates over the key names in the database.",
-                syntax: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
-                since: "2.8.0",
-                complexity: "O(1) for every call",
-            },
+            summary: "Iterates over the key names in the database.",
+            syntax: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
+            since: "2.8.0",
+            complexity: "O(1) for every call",
         },
         CommandSpec {
             name: "TOUCH",
             arity: Arity::AtLeast(2),
             keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO },
-            flags: Flags::FAST.and(Flags::REQUEST_MULTI_SHARD).and(Flags::RESPONSE_AGG_SUM),
+            flags: flags!(FAST | REQUEST_MULTI_SHARD | RESPONSE_AGG_SUM),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(touch),
-            docs: Docs {
-                summary: "Returns the number of existing keys out of those specified.",
-                syntax: "key [key ...]",
-                since: "3.2.1",
-                complexity: "O(N) where N is the number of keys",
-            },
+            summary: "Returns the number of existing keys out of those specified.",
+            syntax: "key [key ...]",
+            since: "3.2.1",
+            complexity: "O(N) where N is the number of keys",
         },
         CommandSpec {
             name: "TTL",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
+            flags: flags!(FAST | NONDETERMINISTIC),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(ttl),
-            docs: Docs {
-                summary: "Returns the expiration time in seconds of a key.",
-                syntax: "key",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the expiration time in seconds of a key.",
+            syntax: "key",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "TYPE",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RO),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(type_of),
-            docs: Docs {
-                summary: "Determines the type of value stored at a key.",
-                syntax: "key",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Determines the type of value stored at a key.",
+            syntax: "key",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "UNLINK",
             arity: Arity::AtLeast(2),
             keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RM_DELETE },
-            flags: Flags::FAST.and(Flags::REQUEST_MULTI_SHARD).and(Flags::RESPONSE_AGG_SUM),
+            flags: flags!(FAST | ONLY_DELETES | REQUEST_MULTI_SHARD | RESPONSE_AGG_SUM),
+            categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Unless { no_op: nothing_to_delete, write: del },
-            docs: Docs {
-                summary: "Deletes one or more keys.",
-                syntax: "key [key ...]",
-                since: "4.0.0",
-                complexity: "O(N) where N is the number of keys",
-            },
+            summary: "Deletes one or more keys.",
+            syntax: "key [key ...]",
+            since: "4.0.0",
+            complexity: "O(N) where N is the number of keys",
         },
     ],
 };
@@ -322,7 +295,7 @@ fn copy(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         if args.eat("REPLACE") {
             replace = true;
         } else if args.eat("DB") {
-            db = database(tx.settings(), index(&mut args)?)?;
+            db = tx.database(args.database_index()?)?;
         } else {
             return Err(ReplyError::SYNTAX);
         }
@@ -379,7 +352,7 @@ fn keys<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn move_key(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let db = database(tx.settings(), index(&mut args)?)?;
+    let db = tx.database(args.database_index()?)?;
     if db == tx.db() {
         return Err(ReplyError::fixed("ERR source and destination objects are the same"));
     }
@@ -475,23 +448,6 @@ fn give_name(tx: &mut Txn<'_>, from: &[u8], to: &[u8]) {
     tx.rename(from, tx.db(), to);
     tx.notify_at(tx.db(), "rename_from", from);
     tx.notify_at(tx.db(), "rename_to", to);
-}
-
-/// The database of an index, which must be below the setting `databases`.
-pub(super) fn database(settings: &Settings, index: i64) -> Result<usize> {
-    let index = usize::try_from(index).ok().filter(|index| *index < settings.databases());
-    index.ok_or(ReplyError::fixed("ERR DB index is out of range"))
-}
-
-/// A number of 32 bits, as Redis reads indices of databases.
-pub(super) fn index(args: &mut Args<'_>) -> Result<i64> {
-    let index = args.int()?;
-    if i32::try_from(index).is_err() {
-        return Err(ReplyError::fixed(
-            "ERR value is out of range, value must between -2147483648 and 2147483647",
-        ));
-    }
-    Ok(index)
 }
 
 /// -2 without the key, -1 without an expiry, else what `tell` makes of the deadline and now, both in wall time.

@@ -6,10 +6,9 @@
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::View;
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{Handler, View};
 
 const HELP: [&str; 15] = [
     "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -29,73 +28,68 @@ const HELP: [&str; 15] = [
     "    Print this help.",
 ];
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::Generic,
     commands: &[
         CommandSpec {
             name: "OBJECT|ENCODING",
             arity: Arity::Exactly(3),
             keys: Keys::at(2, KeyFlags::RO),
-            flags: Flags::NONDETERMINISTIC,
+            flags: flags!(HIDES_MISSES | NONDETERMINISTIC),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(encoding),
-            docs: Docs {
-                summary: "Returns the internal encoding of a Redis object.",
-                syntax: "key",
-                since: "2.2.3",
-                complexity: "O(1)",
-            },
+            summary: "Returns the internal encoding of a Redis object.",
+            syntax: "key",
+            since: "2.2.3",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "OBJECT|FREQ",
             arity: Arity::Exactly(3),
             keys: Keys::at(2, KeyFlags::RO),
-            flags: Flags::NONDETERMINISTIC,
+            flags: flags!(HIDES_MISSES | NONDETERMINISTIC),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(freq),
-            docs: Docs {
-                summary: "Returns the logarithmic access frequency counter of a Redis object.",
-                syntax: "key",
-                since: "4.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the logarithmic access frequency counter of a Redis object.",
+            syntax: "key",
+            since: "4.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "OBJECT|HELP",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: flags!(STALE),
+            categories: categories!(KEYSPACE),
             handler: Handler::Read(help),
-            docs: Docs {
-                summary: "Returns helpful text about the different subcommands.",
-                syntax: "",
-                since: "6.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns helpful text about the different subcommands.",
+            syntax: "",
+            since: "6.2.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "OBJECT|IDLETIME",
             arity: Arity::Exactly(3),
             keys: Keys::at(2, KeyFlags::RO),
-            flags: Flags::NONDETERMINISTIC,
+            flags: flags!(HIDES_MISSES | NONDETERMINISTIC),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(idletime),
-            docs: Docs {
-                summary: "Returns the time since the last access to a Redis object.",
-                syntax: "key",
-                since: "2.2.3",
-                complexity: "O(1)",
-            },
+            summary: "Returns the time since the last access to a Redis object.",
+            syntax: "key",
+            since: "2.2.3",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "OBJECT|REFCOUNT",
             arity: Arity::Exactly(3),
             keys: Keys::at(2, KeyFlags::RO),
-            flags: Flags::NONDETERMINISTIC,
+            flags: flags!(HIDES_MISSES | NONDETERMINISTIC),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(refcount),
-            docs: Docs {
-                summary: "Returns the reference count of a value of a key.",
-                syntax: "key",
-                since: "2.2.3",
-                complexity: "O(1)",
-            },
+            summary: "Returns the reference count of a value of a key.",
+            syntax: "key",
+            since: "2.2.3",
+            complexity: "O(1)",
         },
     ],
 };

@@ -12,45 +12,42 @@ use crate::base::cost::{self, FREE_PASSES, SEARCH};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{parse_double, parse_int};
 use crate::base::reply::Reply;
-use crate::commands::table::sort_target;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::spec::args::Args;
-use crate::txn::{Txn, View};
+use crate::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags, sort_target};
+use crate::txn::{Handler, Txn, View};
 use crate::types::value::CollectionRef;
 use crate::types::{End, Hash, List};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::Generic,
     commands: &[
         CommandSpec {
             name: "SORT",
             arity: Arity::AtLeast(2),
             keys: Keys::Sort,
-            flags: Flags::DENY_OOM.and(Flags::DANGEROUS),
+            flags: flags!(DENY_OOM | NOTIFIES_MISSES),
+            categories: categories!(WRITE | SET | SORTED_SET | LIST | DANGEROUS),
             handler: Handler::Either {
                 changes: |argv| sort_target(argv).is_some(),
                 write: sort,
                 read: sort_ro,
             },
-            docs: Docs {
-                summary: "Sorts the elements in a list, a set, or a sorted set, optionally storing the result.",
-                syntax: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] [STORE destination]",
-                since: "1.0.0",
-                complexity: "O(N*log(N)+M) where N is the number of elements and M the number of returned elements",
-            },
+            summary: "Sorts the elements in a list, a set, or a sorted set, optionally storing the result.",
+            syntax: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] [STORE destination]",
+            since: "1.0.0",
+            complexity: "O(N*log(N)+M) where N is the number of elements and M the number of returned elements",
         },
         CommandSpec {
             name: "SORT_RO",
             arity: Arity::AtLeast(2),
             keys: Keys::SortReadOnly,
-            flags: Flags::DANGEROUS,
+            flags: flags!(),
+            categories: categories!(READ | SET | SORTED_SET | LIST | DANGEROUS),
             handler: Handler::Read(sort_ro),
-            docs: Docs {
-                summary: "Returns the sorted elements of a list, a set, or a sorted set.",
-                syntax: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]",
-                since: "7.0.0",
-                complexity: "O(N*log(N)+M) where N is the number of elements and M the number of returned elements",
-            },
+            summary: "Returns the sorted elements of a list, a set, or a sorted set.",
+            syntax: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]",
+            since: "7.0.0",
+            complexity: "O(N*log(N)+M) where N is the number of elements and M the number of returned elements",
         },
     ],
 };

@@ -10,10 +10,9 @@ use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
 use crate::commands::options::expiry::{ExpiryOption, deadline_or_past, invalid};
 use crate::commands::options::reply_limit::refuse_repetition;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Txn, View};
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{Handler, Txn, View};
 use crate::types::Hash;
 use crate::types::value::NEVER;
 
@@ -24,164 +23,152 @@ const NO_FIELD: i64 = -2;
 const NO_DEADLINE: i64 = -1;
 const NO_COUNT: &str = "ERR Number of fields must be a positive integer";
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::Hash,
     commands: &[
         CommandSpec {
             name: "HEXPIRE",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST.and(Flags::DENY_OOM),
+            flags: flags!(FAST | DENY_OOM),
+            categories: categories!(WRITE | HASH),
             handler: Handler::Write(hexpire),
-            docs: Docs {
-                summary: "Sets the time to live of fields of a hash in seconds.",
-                syntax: "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-                since: "7.4.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Sets the time to live of fields of a hash in seconds.",
+            syntax: "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+            since: "7.4.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HEXPIREAT",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST.and(Flags::DENY_OOM),
+            flags: flags!(FAST | DENY_OOM),
+            categories: categories!(WRITE | HASH),
             handler: Handler::Write(hexpireat),
-            docs: Docs {
-                summary: "Sets the time at which fields of a hash expire, in seconds since the Unix epoch.",
-                syntax: "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-                since: "7.4.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Sets the time at which fields of a hash expire, in seconds since the Unix epoch.",
+            syntax: "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+            since: "7.4.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HEXPIRETIME",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | HASH),
             handler: Handler::Read(hexpiretime),
-            docs: Docs {
-                summary: "Returns when fields of a hash expire, in seconds since the Unix epoch.",
-                syntax: "key FIELDS numfields field [field ...]",
-                since: "7.4.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Returns when fields of a hash expire, in seconds since the Unix epoch.",
+            syntax: "key FIELDS numfields field [field ...]",
+            since: "7.4.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HGETDEL",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | HASH),
             handler: Handler::Write(hgetdel),
-            docs: Docs {
-                summary: "Returns the values of fields of a hash and deletes them.",
-                syntax: "key FIELDS numfields field [field ...]",
-                since: "8.0.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Returns the values of fields of a hash and deletes them.",
+            syntax: "key FIELDS numfields field [field ...]",
+            since: "8.0.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HGETEX",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | HASH),
             handler: Handler::Write(hgetex),
-            docs: Docs {
-                summary: "Returns the values of fields of a hash after setting their expiration times.",
-                syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] FIELDS numfields field [field ...]",
-                since: "8.0.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Returns the values of fields of a hash after setting their expiration times.",
+            syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] FIELDS numfields field [field ...]",
+            since: "8.0.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HPERSIST",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | HASH),
             handler: Handler::Write(hpersist),
-            docs: Docs {
-                summary: "Removes the expiration of fields of a hash.",
-                syntax: "key FIELDS numfields field [field ...]",
-                since: "7.4.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Removes the expiration of fields of a hash.",
+            syntax: "key FIELDS numfields field [field ...]",
+            since: "7.4.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HPEXPIRE",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST.and(Flags::DENY_OOM),
+            flags: flags!(FAST | DENY_OOM),
+            categories: categories!(WRITE | HASH),
             handler: Handler::Write(hpexpire),
-            docs: Docs {
-                summary: "Sets the time to live of fields of a hash in milliseconds.",
-                syntax: "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-                since: "7.4.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Sets the time to live of fields of a hash in milliseconds.",
+            syntax: "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+            since: "7.4.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HPEXPIREAT",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST.and(Flags::DENY_OOM),
+            flags: flags!(FAST | DENY_OOM),
+            categories: categories!(WRITE | HASH),
             handler: Handler::Write(hpexpireat),
-            docs: Docs {
-                summary: "Sets the time at which fields of a hash expire, in milliseconds since the Unix epoch.",
-                syntax: "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-                since: "7.4.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Sets the time at which fields of a hash expire, in milliseconds since the Unix epoch.",
+            syntax: "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+            since: "7.4.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HPEXPIRETIME",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | HASH),
             handler: Handler::Read(hpexpiretime),
-            docs: Docs {
-                summary: "Returns when fields of a hash expire, in milliseconds since the Unix epoch.",
-                syntax: "key FIELDS numfields field [field ...]",
-                since: "7.4.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Returns when fields of a hash expire, in milliseconds since the Unix epoch.",
+            syntax: "key FIELDS numfields field [field ...]",
+            since: "7.4.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HPTTL",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | HASH),
             handler: Handler::Read(hpttl),
-            docs: Docs {
-                summary: "Returns the time to live of fields of a hash in milliseconds.",
-                syntax: "key FIELDS numfields field [field ...]",
-                since: "7.4.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Returns the time to live of fields of a hash in milliseconds.",
+            syntax: "key FIELDS numfields field [field ...]",
+            since: "7.4.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HSETEX",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST.and(Flags::DENY_OOM),
+            flags: flags!(FAST | DENY_OOM),
+            categories: categories!(WRITE | HASH),
             handler: Handler::Write(hsetex),
-            docs: Docs {
-                summary: "Sets fields of a hash together with their expiration times.",
-                syntax: "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
-                since: "8.0.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Sets fields of a hash together with their expiration times.",
+            syntax: "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
+            since: "8.0.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
         CommandSpec {
             name: "HTTL",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | HASH),
             handler: Handler::Read(httl),
-            docs: Docs {
-                summary: "Returns the time to live of fields of a hash in seconds.",
-                syntax: "key FIELDS numfields field [field ...]",
-                since: "7.4.0",
-                complexity: "O(N) where N is the number of specified fields",
-            },
+            summary: "Returns the time to live of fields of a hash in seconds.",
+            syntax: "key FIELDS numfields field [field ...]",
+            since: "7.4.0",
+            complexity: "O(N) where N is the number of specified fields",
         },
     ],
 };
@@ -514,7 +501,7 @@ impl<'a> Wanted<'a> {
                 return Err(ReplyError::made([b"ERR unknown argument: ", word].concat()));
             }
         }
-        let words = words.ok_or_else(|| crate::commands::wrong_arity(form.command))?;
+        let words = words.ok_or_else(|| crate::spec::wrong_arity(form.command))?;
         Ok(Self { lifetime, words, must_be_there })
     }
 }
@@ -525,7 +512,7 @@ fn refuse_second(is_second: bool, text: &'static str) -> Result<()> {
 
 /// The words behind FIELDS: a number, and so many fields.
 fn counted<'a>(args: &mut Args<'a>, form: &Form) -> Result<&'a [&'a [u8]]> {
-    let number = args.maybe().ok_or_else(|| crate::commands::wrong_arity(form.command))?;
+    let number = args.maybe().ok_or_else(|| crate::spec::wrong_arity(form.command))?;
     let count = parse_int(number).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
     let count = count.ok_or_else(|| ReplyError::fixed("ERR invalid number of fields"))?;
     let width = if form.has_values { 2 } else { 1 };

@@ -6,13 +6,9 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_double;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
-use crate::commands::{
-    Arity, BlockHandler, CommandSpec, Docs, Family, Flags, Group, Handler, Keys,
-};
-use crate::machine::blocking::{Awaits, Blocking, NothingCame};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::Txn;
+use crate::spec::{Arity, Awaits, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{BlockHandler, Blocking, Handler, NothingCame, Txn};
 use crate::types::End;
 use crate::types::value::TypeName;
 
@@ -28,7 +24,7 @@ const fn moves(run: BlockHandler) -> Handler {
     Handler::Block { run, read: None, kind: TypeName::List, awaits, nothing }
 }
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::List,
     commands: &[
         CommandSpec {
@@ -39,53 +35,49 @@ pub(in crate::commands) const FAMILY: Family = Family {
                 last: 2,
                 flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
             },
-            flags: Flags::DENY_OOM.and(Flags::BLOCKING),
+            flags: flags!(DENY_OOM | BLOCKING),
+            categories: categories!(WRITE | LIST),
             handler: moves(blmove),
-            docs: Docs {
-                summary: "Pops an element from a list, pushes it to another list and returns it. Blocks until an element is available otherwise.",
-                syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
-                since: "6.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Pops an element from a list, pushes it to another list and returns it. Blocks until an element is available otherwise.",
+            syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
+            since: "6.2.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "BLMPOP",
             arity: Arity::AtLeast(5),
             keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_DELETE },
-            flags: Flags::BLOCKING,
+            flags: flags!(BLOCKING),
+            categories: categories!(WRITE | LIST),
             handler: pops(blmpop),
-            docs: Docs {
-                summary: "Pops the first elements from one of several lists. Blocks until an element is available otherwise.",
-                syntax: "timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
-                since: "7.0.0",
-                complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned",
-            },
+            summary: "Pops the first elements from one of several lists. Blocks until an element is available otherwise.",
+            syntax: "timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
+            since: "7.0.0",
+            complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned",
         },
         CommandSpec {
             name: "BLPOP",
             arity: Arity::AtLeast(3),
             keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
-            flags: Flags::BLOCKING,
+            flags: flags!(BLOCKING),
+            categories: categories!(WRITE | LIST),
             handler: pops(blpop),
-            docs: Docs {
-                summary: "Removes and returns the first element in a list. Blocks until an element is available otherwise.",
-                syntax: "key [key ...] timeout",
-                since: "2.0.0",
-                complexity: "O(N) where N is the number of provided keys",
-            },
+            summary: "Removes and returns the first element in a list. Blocks until an element is available otherwise.",
+            syntax: "key [key ...] timeout",
+            since: "2.0.0",
+            complexity: "O(N) where N is the number of provided keys",
         },
         CommandSpec {
             name: "BRPOP",
             arity: Arity::AtLeast(3),
             keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
-            flags: Flags::BLOCKING,
+            flags: flags!(BLOCKING),
+            categories: categories!(WRITE | LIST),
             handler: pops(brpop),
-            docs: Docs {
-                summary: "Removes and returns the last element in a list. Blocks until an element is available otherwise.",
-                syntax: "key [key ...] timeout",
-                since: "2.0.0",
-                complexity: "O(N) where N is the number of provided keys",
-            },
+            summary: "Removes and returns the last element in a list. Blocks until an element is available otherwise.",
+            syntax: "key [key ...] timeout",
+            since: "2.0.0",
+            complexity: "O(N) where N is the number of provided keys",
         },
         CommandSpec {
             name: "BRPOPLPUSH",
@@ -95,14 +87,13 @@ pub(in crate::commands) const FAMILY: Family = Family {
                 last: 2,
                 flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
             },
-            flags: Flags::DENY_OOM.and(Flags::BLOCKING),
+            flags: flags!(DENY_OOM | BLOCKING),
+            categories: categories!(WRITE | LIST),
             handler: moves(brpoplpush),
-            docs: Docs {
-                summary: "Pops an element from a list, pushes it to another list and returns it. Blocks until an element is available otherwise.",
-                syntax: "source destination timeout",
-                since: "2.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Pops an element from a list, pushes it to another list and returns it. Blocks until an element is available otherwise.",
+            syntax: "source destination timeout",
+            since: "2.2.0",
+            complexity: "O(1)",
         },
     ],
 };

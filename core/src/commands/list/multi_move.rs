@@ -8,16 +8,14 @@ use super::{bulks, end, pop_some, popped, pushed};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
-use crate::machine::blocking::{Awaits, Blocking, NothingCame};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
+use crate::spec::{Arity, Awaits, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
 use crate::state::notify::Class;
-use crate::txn::Txn;
+use crate::txn::{Blocking, Handler, NothingCame, Txn};
 use crate::types::value::TypeName;
 use crate::types::{End, List};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::List,
     commands: &[
         CommandSpec {
@@ -28,7 +26,8 @@ pub(in crate::commands) const FAMILY: Family = Family {
                 last: 2,
                 flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
             },
-            flags: Flags::DENY_OOM.and(Flags::BLOCKING),
+            flags: flags!(DENY_OOM | BLOCKING),
+            categories: categories!(WRITE | LIST),
             handler: Handler::Block {
                 run: blmovem,
                 read: None,
@@ -36,13 +35,11 @@ pub(in crate::commands) const FAMILY: Family = Family {
                 awaits: Awaits::First,
                 nothing: NothingCame::NilArray,
             },
-            docs: Docs {
-                summary: "Moves up to (or exactly) a number of elements from one list to another and returns them. \
+            summary: "Moves up to (or exactly) a number of elements from one list to another and returns them. \
                      Blocks until the elements are available otherwise. Deletes the source list if it becomes empty.",
-                syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout [<COUNT count | EXACTLY exactly> <OBO | BULK>]",
-                since: "8.10.0",
-                complexity: "O(N) where N is the number of elements moved.",
-            },
+            syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout [<COUNT count | EXACTLY exactly> <OBO | BULK>]",
+            since: "8.10.0",
+            complexity: "O(N) where N is the number of elements moved.",
         },
         CommandSpec {
             name: "LMOVEM",
@@ -52,15 +49,14 @@ pub(in crate::commands) const FAMILY: Family = Family {
                 last: 2,
                 flags: [KeyFlags::RW_ACCESS_DELETE, KeyFlags::RW_INSERT],
             },
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | LIST),
             handler: Handler::Write(lmovem),
-            docs: Docs {
-                summary: "Moves up to (or exactly) a number of elements from one list to another and returns them. \
+            summary: "Moves up to (or exactly) a number of elements from one list to another and returns them. \
                      Deletes the source list if it becomes empty.",
-                syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> [<COUNT count | EXACTLY exactly> <OBO | BULK>]",
-                since: "8.10.0",
-                complexity: "O(N) where N is the number of elements moved.",
-            },
+            syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> [<COUNT count | EXACTLY exactly> <OBO | BULK>]",
+            since: "8.10.0",
+            complexity: "O(N) where N is the number of elements moved.",
         },
     ],
 };

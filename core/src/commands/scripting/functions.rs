@@ -7,175 +7,153 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::glob;
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
-use crate::commands::table::wrong_subcommand;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::rdb::libraries as payloads;
 use crate::script::ScriptFlags;
-use crate::script::functions::{Function, Libraries, Library, Present};
+use crate::script::functions::{Function, Library, Present};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Txn, View};
+use crate::spec::{
+    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, wrong_subcommand,
+};
+use crate::txn::{Handler, Txn, View};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::Scripting,
     commands: &[
         CommandSpec {
             name: "FCALL",
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_UPDATE },
-            flags: Flags::NO_SCRIPT,
+            flags: flags!(NO_SCRIPT | RUNS_LIBRARY),
+            categories: categories!(SCRIPTING),
             handler: Handler::Script { is_read_only: is_no_writes, write: fcall },
-            docs: Docs {
-                summary: "Invokes a function.",
-                syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
-                since: "7.0.0",
-                complexity: "Depends on the function that is executed.",
-            },
+            summary: "Invokes a function.",
+            syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
+            since: "7.0.0",
+            complexity: "Depends on the function that is executed.",
         },
         CommandSpec {
             name: "FCALL_RO",
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2, flags: KeyFlags::RO_ACCESS },
-            flags: Flags::NO_SCRIPT,
+            flags: flags!(NO_SCRIPT | RUNS_LIBRARY),
+            categories: categories!(SCRIPTING),
             handler: Handler::Script { is_read_only: |_, _| true, write: fcall_ro },
-            docs: Docs {
-                summary: "Invokes a read-only function.",
-                syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
-                since: "7.0.0",
-                complexity: "Depends on the function that is executed.",
-            },
+            summary: "Invokes a read-only function.",
+            syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
+            since: "7.0.0",
+            complexity: "Depends on the function that is executed.",
         },
         CommandSpec {
             name: "FUNCTION|DELETE",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
+            categories: categories!(WRITE | SCRIPTING),
             handler: Handler::Write(delete),
-            docs: Docs {
-                summary: "Deletes a library and its functions.",
-                syntax: "library-name",
-                since: "7.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Deletes a library and its functions.",
+            syntax: "library-name",
+            since: "7.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "FUNCTION|DUMP",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: flags!(NO_SCRIPT),
+            categories: categories!(SCRIPTING),
             handler: Handler::Read(dump),
-            docs: Docs {
-                summary: "Dumps all libraries into a serialized binary payload.",
-                syntax: "",
-                since: "7.0.0",
-                complexity: "O(N) where N is the number of functions",
-            },
+            summary: "Dumps all libraries into a serialized binary payload.",
+            syntax: "",
+            since: "7.0.0",
+            complexity: "O(N) where N is the number of functions",
         },
         CommandSpec {
             name: "FUNCTION|FLUSH",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
+            categories: categories!(WRITE | SCRIPTING),
             handler: Handler::Write(flush),
-            docs: Docs {
-                summary: "Deletes all libraries and functions.",
-                syntax: "[ASYNC | SYNC]",
-                since: "7.0.0",
-                complexity: "O(N) where N is the number of functions deleted",
-            },
+            summary: "Deletes all libraries and functions.",
+            syntax: "[ASYNC | SYNC]",
+            since: "7.0.0",
+            complexity: "O(N) where N is the number of functions deleted",
         },
         CommandSpec {
             name: "FUNCTION|HELP",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(SCRIPTING),
             handler: Handler::Read(help),
-            docs: Docs {
-                summary: "Returns helpful text about the different subcommands.",
-                syntax: "",
-                since: "7.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns helpful text about the different subcommands.",
+            syntax: "",
+            since: "7.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "FUNCTION|KILL",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_ONE_SUCCEEDED),
+            flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ONE_SUCCEEDED),
+            categories: categories!(SCRIPTING),
             handler: Handler::Read(kill),
-            docs: Docs {
-                summary: "Terminates a function during execution.",
-                syntax: "",
-                since: "7.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Terminates a function during execution.",
+            syntax: "",
+            since: "7.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "FUNCTION|LIST",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT.and(Flags::NONDETERMINISTIC_ORDER),
+            flags: flags!(NO_SCRIPT | NONDETERMINISTIC_ORDER),
+            categories: categories!(SCRIPTING),
             handler: Handler::Read(list),
-            docs: Docs {
-                summary: "Returns information about all libraries.",
-                syntax: "[LIBRARYNAME library-name-pattern] [WITHCODE]",
-                since: "7.0.0",
-                complexity: "O(N) where N is the number of functions",
-            },
+            summary: "Returns information about all libraries.",
+            syntax: "[LIBRARYNAME library-name-pattern] [WITHCODE]",
+            since: "7.0.0",
+            complexity: "O(N) where N is the number of functions",
         },
         CommandSpec {
             name: "FUNCTION|LOAD",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::DENY_OOM)
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(
+                NO_SCRIPT | DENY_OOM | RUNS_LIBRARY | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED
+            ),
+            categories: categories!(WRITE | SCRIPTING),
             handler: Handler::Write(load),
-            docs: Docs {
-                summary: "Creates a library.",
-                syntax: "[REPLACE] function-code",
-                since: "7.0.0",
-                complexity: "O(1) (considering compilation time is redundant)",
-            },
+            summary: "Creates a library.",
+            syntax: "[REPLACE] function-code",
+            since: "7.0.0",
+            complexity: "O(1) (considering compilation time is redundant)",
         },
         CommandSpec {
             name: "FUNCTION|RESTORE",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::DENY_OOM)
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(
+                NO_SCRIPT | DENY_OOM | RUNS_LIBRARY | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED
+            ),
+            categories: categories!(WRITE | SCRIPTING),
             handler: Handler::Write(restore),
-            docs: Docs {
-                summary: "Restores all libraries from a payload.",
-                syntax: "serialized-value [FLUSH | APPEND | REPLACE]",
-                since: "7.0.0",
-                complexity: "O(N) where N is the number of functions on the payload",
-            },
+            summary: "Restores all libraries from a payload.",
+            syntax: "serialized-value [FLUSH | APPEND | REPLACE]",
+            since: "7.0.0",
+            complexity: "O(N) where N is the number of functions on the payload",
         },
         CommandSpec {
             name: "FUNCTION|STATS",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::NONDETERMINISTIC)
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_SPECIAL),
+            flags: flags!(NO_SCRIPT | NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL),
+            categories: categories!(SCRIPTING),
             handler: Handler::Read(stats),
-            docs: Docs {
-                summary: "Returns information about a function during execution.",
-                syntax: "",
-                since: "7.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns information about a function during execution.",
+            syntax: "",
+            since: "7.0.0",
+            complexity: "O(1)",
         },
     ],
 };
@@ -197,7 +175,7 @@ fn call(tx: &mut Txn<'_>, mut args: Args<'_>, read_only: bool) -> Result<Reply<'
 
 fn is_no_writes(view: &View<'_>, name: &[u8]) -> bool {
     let found = view.libraries().function(name);
-    found.is_some_and(|(_, function)| function.flags.has(ScriptFlags::NO_WRITES))
+    found.is_some_and(|(_, function)| function.flags.contains(ScriptFlags::NO_WRITES))
 }
 
 fn fcall(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
@@ -353,18 +331,5 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn stats<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    Ok(function_stats(view.libraries(), Reply::Nil)) // while a function runs, the node's `ScriptMonitor` answers
-}
-
-/// The reply to FUNCTION STATS. `running` describes the running function, or is nil.
-pub(crate) fn function_stats<'a>(all: &Libraries, running: Reply<'a>) -> Reply<'a> {
-    let (libraries, functions, _) = all.size();
-    let lua = Reply::Map(Vec::from([
-        named("libraries_count", Reply::Int(libraries as i64)),
-        named("functions_count", Reply::Int(functions as i64)),
-    ]));
-    Reply::Map(Vec::from([
-        named("running_script", running),
-        named("engines", Reply::Map(Vec::from([named("LUA", lua)]))),
-    ]))
+    Ok(view.libraries().stats_reply(Reply::Nil)) // while a function runs, the node's `ScriptMonitor` answers
 }

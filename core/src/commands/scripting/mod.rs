@@ -4,162 +4,143 @@ pub(super) mod functions;
 
 use alloc::vec::Vec;
 
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::script::cache::ScriptSha;
 use crate::script::{Script, sha1_hex};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Txn, View};
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{Handler, Txn, View};
 
-pub(super) const FAMILY: Family = Family {
+pub(super) const FAMILY: Family<Handler> = Family {
     group: Group::Scripting,
     commands: &[
         CommandSpec {
             name: "EVAL",
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_UPDATE },
-            flags: Flags::NO_SCRIPT,
+            flags: flags!(NO_SCRIPT),
+            categories: categories!(SCRIPTING),
             handler: Handler::Script {
                 is_read_only: |_, body| Script::declares_no_writes(body),
                 write: eval,
             },
-            docs: Docs {
-                summary: "Executes a server-side Lua script.",
-                syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
-                since: "2.6.0",
-                complexity: "Depends on the script that is executed.",
-            },
+            summary: "Executes a server-side Lua script.",
+            syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
+            since: "2.6.0",
+            complexity: "Depends on the script that is executed.",
         },
         CommandSpec {
             name: "EVALSHA",
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_UPDATE },
-            flags: Flags::NO_SCRIPT,
+            flags: flags!(NO_SCRIPT | SCRIPT_BY_SHA),
+            categories: categories!(SCRIPTING),
             handler: Handler::Script {
                 is_read_only: |view, sha| view.is_no_writes_script(sha),
                 write: evalsha,
             },
-            docs: Docs {
-                summary: "Executes a server-side Lua script by SHA1 digest.",
-                syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
-                since: "2.6.0",
-                complexity: "Depends on the script that is executed.",
-            },
+            summary: "Executes a server-side Lua script by SHA1 digest.",
+            syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
+            since: "2.6.0",
+            complexity: "Depends on the script that is executed.",
         },
         CommandSpec {
             name: "EVALSHA_RO",
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2, flags: KeyFlags::RO_ACCESS },
-            flags: Flags::NO_SCRIPT,
+            flags: flags!(NO_SCRIPT | SCRIPT_BY_SHA),
+            categories: categories!(SCRIPTING),
             handler: Handler::Script { is_read_only: |_, _| true, write: evalsha_ro },
-            docs: Docs {
-                summary: "Executes a read-only server-side Lua script by SHA1 digest.",
-                syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
-                since: "7.0.0",
-                complexity: "Depends on the script that is executed.",
-            },
+            summary: "Executes a read-only server-side Lua script by SHA1 digest.",
+            syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
+            since: "7.0.0",
+            complexity: "Depends on the script that is executed.",
         },
         CommandSpec {
             name: "EVAL_RO",
             arity: Arity::AtLeast(3),
             keys: Keys::Counted { at: 2, flags: KeyFlags::RO_ACCESS },
-            flags: Flags::NO_SCRIPT,
+            flags: flags!(NO_SCRIPT),
+            categories: categories!(SCRIPTING),
             handler: Handler::Script { is_read_only: |_, _| true, write: eval_ro },
-            docs: Docs {
-                summary: "Executes a read-only server-side Lua script.",
-                syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
-                since: "7.0.0",
-                complexity: "Depends on the script that is executed.",
-            },
+            summary: "Executes a read-only server-side Lua script.",
+            syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
+            since: "7.0.0",
+            complexity: "Depends on the script that is executed.",
         },
         CommandSpec {
             name: "SCRIPT|DEBUG",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT,
+            flags: flags!(NO_SCRIPT),
+            categories: categories!(SCRIPTING),
             handler: Handler::Read(debug),
-            docs: Docs {
-                summary: "Sets the debug mode of server-side Lua scripts.",
-                syntax: "YES | SYNC | NO",
-                since: "3.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Sets the debug mode of server-side Lua scripts.",
+            syntax: "YES | SYNC | NO",
+            since: "3.2.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "SCRIPT|EXISTS",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_AGG_LOGICAL_AND),
+            flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_AGG_LOGICAL_AND),
+            categories: categories!(SCRIPTING),
             handler: Handler::Read(exists),
-            docs: Docs {
-                summary: "Determines whether server-side Lua scripts exist in the script cache.",
-                syntax: "sha1 [sha1 ...]",
-                since: "2.6.0",
-                complexity: "O(N) with N being the number of scripts to check.",
-            },
+            summary: "Determines whether server-side Lua scripts exist in the script cache.",
+            syntax: "sha1 [sha1 ...]",
+            since: "2.6.0",
+            complexity: "O(N) with N being the number of scripts to check.",
         },
         CommandSpec {
             name: "SCRIPT|FLUSH",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::REQUEST_ALL_NODES)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(NO_SCRIPT | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
+            categories: categories!(SCRIPTING),
             handler: Handler::Write(flush),
-            docs: Docs {
-                summary: "Removes all server-side Lua scripts from the script cache.",
-                syntax: "[ASYNC | SYNC]",
-                since: "2.6.0",
-                complexity: "O(N) with N being the number of scripts in cache",
-            },
+            summary: "Removes all server-side Lua scripts from the script cache.",
+            syntax: "[ASYNC | SYNC]",
+            since: "2.6.0",
+            complexity: "O(N) with N being the number of scripts in cache",
         },
         CommandSpec {
             name: "SCRIPT|HELP",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(SCRIPTING),
             handler: Handler::Read(help),
-            docs: Docs {
-                summary: "Returns helpful text about the different subcommands.",
-                syntax: "",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns helpful text about the different subcommands.",
+            syntax: "",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "SCRIPT|KILL",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_ONE_SUCCEEDED),
+            flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ONE_SUCCEEDED),
+            categories: categories!(SCRIPTING),
             handler: Handler::Read(kill),
-            docs: Docs {
-                summary: "Terminates a server-side Lua script during execution.",
-                syntax: "",
-                since: "2.6.0",
-                complexity: "O(1)",
-            },
+            summary: "Terminates a server-side Lua script during execution.",
+            syntax: "",
+            since: "2.6.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "SCRIPT|LOAD",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::NO_SCRIPT
-                .and(Flags::REQUEST_ALL_NODES)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(NO_SCRIPT | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
+            categories: categories!(SCRIPTING),
             handler: Handler::Write(load),
-            docs: Docs {
-                summary: "Loads a server-side Lua script to the script cache.",
-                syntax: "script",
-                since: "2.6.0",
-                complexity: "O(N) with N being the length in bytes of the script body.",
-            },
+            summary: "Loads a server-side Lua script to the script cache.",
+            syntax: "script",
+            since: "2.6.0",
+            complexity: "O(N) with N being the length in bytes of the script body.",
         },
     ],
 };

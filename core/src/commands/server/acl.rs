@@ -7,35 +7,24 @@ use crate::acl::{DEFAULT, KEEP_PASSWORDS, Part, User, Users};
 use crate::base::cost::check_excess;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Flags, Handler, Keys};
+use crate::commands::TABLE;
 use crate::spec::args::Args;
-use crate::txn::Txn;
+use crate::spec::{CommandSpec, local_commands};
+use crate::txn::{Handler, Txn};
 
 /// Users are kept on every node, in memory.
 const TOO_MANY: ReplyError = ReplyError::fixed(
     "ERR there is no room for more ACL rules: all users together may take 16 MiB. Nothing was changed",
 );
 
-const fn command(
-    name: &'static str,
-    run: fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>,
-) -> CommandSpec {
-    CommandSpec {
-        name,
-        arity: Arity::AtLeast(3),
-        keys: Keys::None,
-        flags: Flags::ADMIN.and(Flags::NO_SCRIPT).and(Flags::STALE),
-        handler: Handler::Write(run),
-        docs: Docs { summary: "", syntax: "", since: "6.0.0", complexity: "" },
-    }
-}
-
-static DELUSER: CommandSpec = command("ACL|DELUSER", delete);
-static LOAD: CommandSpec = command("ACL|LOAD", load);
-static SETUSER: CommandSpec = command("ACL|SETUSER", set);
+static DELUSER: CommandSpec<Handler> =
+    local_commands::ACL_DELUSER.with_handler(Handler::Write(delete));
+static LOAD: CommandSpec<Handler> = local_commands::ACL_LOAD.with_handler(Handler::Write(load));
+static SETUSER: CommandSpec<Handler> =
+    local_commands::ACL_SETUSER.with_handler(Handler::Write(set));
 
 /// The command of a call that only a gateway can have made.
-pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec> {
+pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec<Handler>> {
     match argv {
         [b"ACL", b"DELUSER", _, ..] => Some(&DELUSER),
         [b"ACL", b"LOAD", _] | [b"ACL", b"LOAD", _, KEEP_PASSWORDS] => Some(&LOAD),
@@ -59,7 +48,7 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     check_excess(1, work, "it has too many rules")?;
     tx.view().work().touch(work);
     for rule in rules {
-        user.set(rule, all_channels).map_err(|why| {
+        user.set(rule, all_channels, &TABLE).map_err(|why| {
             let why = why.text().as_bytes();
             ReplyError::made([b"ERR Error in ACL SETUSER modifier '", *rule, b"': ", why].concat())
         })?;
@@ -90,7 +79,7 @@ fn delete(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 /// Replaces all users with those of the argument, which has the form of [`Users::write`].
 fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // LOAD
-    let mut new = Users::read(args.bytes()?).ok_or(ReplyError::SYNTAX)?;
+    let mut new = Users::read(args.bytes()?, &TABLE).ok_or(ReplyError::SYNTAX)?;
     if args.rest() == [KEEP_PASSWORDS] {
         new = new.with(Part::DefaultPasswords, tx.users());
     }

@@ -7,10 +7,11 @@ use super::acl::replace_users;
 use crate::acl::{Part, Users};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Flags, Handler, Keys};
+use crate::commands::TABLE;
 use crate::spec::args::Args;
+use crate::spec::{CommandSpec, local_commands};
 use crate::state::settings::unknown;
-use crate::txn::Txn;
+use crate::txn::{Handler, Txn};
 
 /// The name under which a gateway says in a CONFIG SET where clients find it from now on; the state machine takes it (`own_calls`).
 pub(crate) const ANNOUNCED: &[u8] = b"announced";
@@ -18,17 +19,10 @@ pub(crate) const ANNOUNCED: &[u8] = b"announced";
 /// The name under which it says how many bytes of data its node can hold.
 pub(crate) const ROOM: &[u8] = b"room-bytes";
 
-static SET: CommandSpec = CommandSpec {
-    name: "CONFIG|SET",
-    arity: Arity::AtLeast(4),
-    keys: Keys::None,
-    flags: Flags::ADMIN.and(Flags::NO_SCRIPT),
-    handler: Handler::Write(set),
-    docs: Docs { summary: "", syntax: "", since: "2.0.0", complexity: "" },
-};
+static SET: CommandSpec<Handler> = local_commands::CONFIG_SET.with_handler(Handler::Write(set));
 
 /// The command of a call that only a gateway can have made.
-pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec> {
+pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec<Handler>> {
     let [name, sub, _, _, ..] = argv else { return None };
     let is_set = name.eq_ignore_ascii_case(b"CONFIG") && sub.eq_ignore_ascii_case(b"SET");
     is_set.then_some(&SET)
@@ -45,7 +39,7 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let mut passwords = None;
     for [name, value] in pairs.iter().filter(|[name, _]| *name != ANNOUNCED && *name != ROOM) {
         if Part::named(name) == Some(Part::DefaultPasswords) {
-            passwords = Some(Users::read(value).ok_or(ReplyError::SYNTAX)?);
+            passwords = Some(Users::read(value, &TABLE).ok_or(ReplyError::SYNTAX)?);
             continue;
         }
         let set = settings.set(name, value);

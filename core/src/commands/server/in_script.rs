@@ -8,49 +8,21 @@ use alloc::vec::Vec;
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Flags, Group, Keys, ReadHandler};
-use crate::machine::inspect::DatabaseStats;
+use crate::spec::CommandSpec;
 use crate::spec::args::Args;
-use crate::txn::View;
+use crate::spec::local_commands::{INFO, LASTSAVE, WAIT, WAITAOF};
+use crate::txn::{DatabaseStats, ReadHandler, View};
 
 /// The Redis release whose behaviour clients may expect. Scripts can store it, so a change needs a new semantics level.
 pub const REDIS_VERSION: &str = "7.4.1";
 
-/// The work of finding one of these commands and formatting its reply, in script instructions.
-pub(crate) const SERVER_COMMAND_INSTRUCTIONS: u64 = 1000;
-
-/// A command with its group. Both are as in the server's table, so that the same ACL rules apply.
-type Entry = (Group, CommandSpec<ReadHandler>);
-
-static COMMANDS: [Entry; 4] = [
-    (Group::Server, spec("INFO", Arity::AtLeast(1), Flags::DANGEROUS.and(Flags::STALE), info)),
-    (
-        Group::Server,
-        spec(
-            "LASTSAVE",
-            Arity::Exactly(1),
-            Flags::ADMIN.and(Flags::FAST).and(Flags::STALE),
-            lastsave,
-        ),
-    ),
-    (Group::Generic, spec("WAIT", Arity::Exactly(3), Flags::BLOCKING, wait)),
-    (Group::Generic, spec("WAITAOF", Arity::Exactly(4), Flags::BLOCKING, waitaof)),
+/// The handlers that scripts get instead of the server's.
+pub(in crate::commands) static COMMANDS: [CommandSpec<ReadHandler>; 4] = [
+    INFO.with_handler::<ReadHandler>(info),
+    LASTSAVE.with_handler::<ReadHandler>(lastsave),
+    WAIT.with_handler::<ReadHandler>(wait),
+    WAITAOF.with_handler::<ReadHandler>(waitaof),
 ];
-
-const fn spec(
-    name: &'static str,
-    arity: Arity,
-    flags: Flags,
-    handler: ReadHandler,
-) -> CommandSpec<ReadHandler> {
-    let docs = Docs { summary: "", syntax: "", since: "", complexity: "" };
-    CommandSpec { name, arity, keys: Keys::None, flags, handler, docs }
-}
-
-/// The server command of this name, if scripts may call it.
-pub(crate) fn server_command(name: &[u8]) -> Option<&'static Entry> {
-    COMMANDS.iter().find(|(_, spec)| spec.name.as_bytes().eq_ignore_ascii_case(name))
-}
 
 type Section = (&'static str, fn(&View<'_>) -> String);
 

@@ -5,25 +5,23 @@
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::View;
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{Handler, View};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::Server,
     commands: &[CommandSpec {
         name: "MEMORY|USAGE",
         arity: Arity::AtLeast(3),
         keys: Keys::at(2, KeyFlags::RO),
-        flags: Flags::NONE,
+        flags: flags!(),
+        categories: categories!(READ),
         handler: Handler::Read(usage),
-        docs: Docs {
-            summary: "Estimates the memory usage of a key.",
-            syntax: "key [SAMPLES count]",
-            since: "4.0.0",
-            complexity: "O(1)",
-        },
+        summary: "Estimates the memory usage of a key.",
+        syntax: "key [SAMPLES count]",
+        since: "4.0.0",
+        complexity: "O(1)",
     }],
 };
 

@@ -10,86 +10,74 @@ pub(super) mod memory;
 use alloc::string::ToString;
 use alloc::vec;
 
-use super::generic::{database, index};
-use super::table::WRONG_NUMBER_IN_SCRIPT;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::state::settings::Settings;
-use crate::txn::{Txn, View};
+use crate::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
+use crate::txn::{Handler, Txn, View};
 
-pub(super) const FAMILY: Family = Family {
+pub(super) const FAMILY: Family<Handler> = Family {
     group: Group::Server,
     commands: &[
         CommandSpec {
             name: "DBSIZE",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::FAST.and(Flags::REQUEST_ALL_SHARDS).and(Flags::RESPONSE_AGG_SUM),
+            flags: flags!(FAST | REQUEST_ALL_SHARDS | RESPONSE_AGG_SUM),
+            categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(dbsize),
-            docs: Docs {
-                summary: "Returns the number of keys in the database.",
-                syntax: "",
-                since: "1.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the number of keys in the database.",
+            syntax: "",
+            since: "1.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "FLUSHALL",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::DANGEROUS
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(ONLY_DELETES | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
+            categories: categories!(WRITE | KEYSPACE | DANGEROUS),
             handler: Handler::Write(flushall),
-            docs: Docs {
-                summary: "Removes all keys from all databases.",
-                syntax: "[ASYNC | SYNC]",
-                since: "1.0.0",
-                complexity: "O(N) where N is the number of keys",
-            },
+            summary: "Removes all keys from all databases.",
+            syntax: "[ASYNC | SYNC]",
+            since: "1.0.0",
+            complexity: "O(N) where N is the number of keys",
         },
         CommandSpec {
             name: "FLUSHDB",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: Flags::DANGEROUS
-                .and(Flags::REQUEST_ALL_SHARDS)
-                .and(Flags::RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(ONLY_DELETES | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
+            categories: categories!(WRITE | KEYSPACE | DANGEROUS),
             handler: Handler::Write(flushdb),
-            docs: Docs {
-                summary: "Removes all keys from the current database.",
-                syntax: "[ASYNC | SYNC]",
-                since: "1.0.0",
-                complexity: "O(N) where N is the number of keys",
-            },
+            summary: "Removes all keys from the current database.",
+            syntax: "[ASYNC | SYNC]",
+            since: "1.0.0",
+            complexity: "O(N) where N is the number of keys",
         },
         CommandSpec {
             name: "SWAPDB",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: Flags::FAST.and(Flags::DANGEROUS),
+            flags: flags!(FAST),
+            categories: categories!(WRITE | KEYSPACE | DANGEROUS),
             handler: Handler::Write(swapdb),
-            docs: Docs {
-                summary: "Swaps two databases.",
-                syntax: "index1 index2",
-                since: "4.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Swaps two databases.",
+            syntax: "index1 index2",
+            since: "4.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "TIME",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: Flags::FAST.and(Flags::STALE).and(Flags::NONDETERMINISTIC),
+            flags: flags!(FAST | STALE | NONDETERMINISTIC),
+            categories: categories!(),
             handler: Handler::Read(time),
-            docs: Docs {
-                summary: "Returns the server time.",
-                syntax: "",
-                since: "2.6.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the server time.",
+            syntax: "",
+            since: "2.6.0",
+            complexity: "O(1)",
         },
     ],
 };
@@ -112,9 +100,9 @@ fn flushdb(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 
 fn swapdb(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let invalid = |text| move |_| ReplyError::fixed(text);
-    let one = index(&mut args).map_err(invalid("ERR invalid first DB index"))?;
-    let other = index(&mut args).map_err(invalid("ERR invalid second DB index"))?;
-    let (one, other) = (database(tx.settings(), one)?, database(tx.settings(), other)?);
+    let one = args.database_index().map_err(invalid("ERR invalid first DB index"))?;
+    let other = args.database_index().map_err(invalid("ERR invalid second DB index"))?;
+    let (one, other) = (tx.database(one)?, tx.database(other)?);
     if one != other {
         tx.swap_dbs(one, other);
     }
@@ -126,35 +114,6 @@ fn time<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
     let now = view.wall_offset().to_wall(view.clock());
     let word = |number: u64| Reply::bulk_owned(number.to_string());
     Ok(Reply::Array(vec![word(now / 1000), word(now % 1000 * 1000)]))
-}
-
-/// The same of commands that gateways answer, whichever it is: their categories are not known here.
-pub(crate) static OF_GATEWAYS: CommandSpec<()> =
-    CommandSpec { name: "", flags: Flags::ADMIN.and(Flags::STALE), ..SELECT_SPEC };
-
-const SELECT_SPEC: CommandSpec<()> = CommandSpec {
-    name: "SELECT",
-    arity: Arity::Exactly(2),
-    keys: Keys::None,
-    flags: Flags::FAST.and(Flags::STALE),
-    handler: (),
-    docs: Docs { summary: "", syntax: "", since: "1.0.0", complexity: "" },
-};
-
-/// What ACL rules look at of SELECT.
-pub(crate) static SELECT: CommandSpec<()> = SELECT_SPEC;
-
-/// The database that a script's call selects, for the rest of that script; none if it is another command. SELECT stands in no table here:
-/// to everybody else it is a gateway's.
-pub(crate) fn selected(settings: &Settings, argv: &[&[u8]]) -> Option<Result<usize>> {
-    let words = match argv {
-        [name, words @ ..] if name.eq_ignore_ascii_case(b"SELECT") => words,
-        _ => return None,
-    };
-    if words.len() != 1 {
-        return Some(Err(WRONG_NUMBER_IN_SCRIPT));
-    }
-    Some(index(&mut Args::new(argv)).and_then(|index| database(settings, index)))
 }
 
 /// ASYNC and SYNC are the same here: the memory is freed off the answer's path either way.

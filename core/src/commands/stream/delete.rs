@@ -8,41 +8,40 @@ use crate::base::cost::{self, FREE_PASSES, SEARCH};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
+use crate::spec::{
+    Arity, CommandSpec, Family, Group as Families, KeyFlags, Keys, categories, flags,
+};
 use crate::state::notify::Class;
-use crate::txn::{Txn, View};
+use crate::txn::{Handler, Txn, View};
 use crate::types::{Group, Id, Stream};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Families::Stream,
     commands: &[
         CommandSpec {
             name: "XACKDEL",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_UPDATE_DELETE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xackdel),
-            docs: Docs {
-                summary: "Acknowledges and deletes one or multiple messages for a stream consumer group.",
-                syntax: "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
-                since: "8.2.0",
-                complexity: "O(1) for each message ID processed.",
-            },
+            summary: "Acknowledges and deletes one or multiple messages for a stream consumer group.",
+            syntax: "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
+            since: "8.2.0",
+            complexity: "O(1) for each message ID processed.",
         },
         CommandSpec {
             name: "XDELEX",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xdelex),
-            docs: Docs {
-                summary: "Deletes one or multiple entries from the stream.",
-                syntax: "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
-                since: "8.2.0",
-                complexity: "O(1) for each single item to delete in the stream, regardless of the stream size.",
-            },
+            summary: "Deletes one or multiple entries from the stream.",
+            syntax: "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
+            since: "8.2.0",
+            complexity: "O(1) for each single item to delete in the stream, regardless of the stream size.",
         },
     ],
 };

@@ -10,12 +10,13 @@ use crate::base::number::{int_bytes, parse_int};
 use crate::base::reply::Reply;
 use crate::base::stamp::Now;
 use crate::commands::options::reply_limit::refuse_repetition;
-use crate::commands::table::wrong_subcommand;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
+use crate::spec::{
+    Arity, CommandSpec, Family, Group as Families, KeyFlags, Keys, categories, flags,
+    wrong_subcommand,
+};
 use crate::state::notify::Class;
-use crate::txn::{Txn, View};
+use crate::txn::{Handler, Txn, View};
 use crate::types::{Consumer, Entry, Group, Id, Ledger, Pending, Stream};
 
 /// Entries that XAUTOCLAIM looks at for each that it may claim.
@@ -27,138 +28,128 @@ const SEARCHES: usize = 3;
 /// What XAUTOCLAIM claims if it is not told.
 const CLAIMED: usize = 100;
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Families::Stream,
     commands: &[
         CommandSpec {
             name: "XACK",
             arity: Arity::AtLeast(4),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xack),
-            docs: Docs {
-                summary: "Returns the number of messages that were successfully acknowledged by the consumer group member of a stream.",
-                syntax: "key group id [id ...]",
-                since: "5.0.0",
-                complexity: "O(1) for each message ID processed.",
-            },
+            summary: "Returns the number of messages that were successfully acknowledged by the consumer group member of a stream.",
+            syntax: "key group id [id ...]",
+            since: "5.0.0",
+            complexity: "O(1) for each message ID processed.",
         },
         CommandSpec {
             name: "XAUTOCLAIM",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
+            flags: flags!(FAST | NONDETERMINISTIC),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xautoclaim),
-            docs: Docs {
-                summary: "Changes, or acquires, ownership of messages in a consumer group, as if the messages were delivered to as consumer group member.",
-                syntax: "key group consumer min-idle-time start [COUNT count] [JUSTID]",
-                since: "6.2.0",
-                complexity: "O(1) if COUNT is small.",
-            },
+            summary: "Changes, or acquires, ownership of messages in a consumer group, as if the messages were delivered to as consumer group member.",
+            syntax: "key group consumer min-idle-time start [COUNT count] [JUSTID]",
+            since: "6.2.0",
+            complexity: "O(1) if COUNT is small.",
         },
         CommandSpec {
             name: "XCLAIM",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::FAST.and(Flags::NONDETERMINISTIC),
+            flags: flags!(FAST | NONDETERMINISTIC),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xclaim),
-            docs: Docs {
-                summary: "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a consumer group member.",
-                syntax: "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
-                since: "5.0.0",
-                complexity: "O(log N) with N being the number of messages in the PEL of the consumer group.",
-            },
+            summary: "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a consumer group member.",
+            syntax: "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
+            since: "5.0.0",
+            complexity: "O(log N) with N being the number of messages in the PEL of the consumer group.",
         },
         CommandSpec {
             name: "XGROUP|CREATE",
             arity: Arity::AtLeast(5),
             keys: Keys::at(2, KeyFlags::RW_INSERT),
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_create),
-            docs: Docs {
-                summary: "Creates a consumer group.",
-                syntax: "key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Creates a consumer group.",
+            syntax: "key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XGROUP|CREATECONSUMER",
             arity: Arity::Exactly(5),
             keys: Keys::at(2, KeyFlags::RW_INSERT),
-            flags: Flags::DENY_OOM,
+            flags: flags!(DENY_OOM),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_createconsumer),
-            docs: Docs {
-                summary: "Creates a consumer in a consumer group.",
-                syntax: "key group consumer",
-                since: "6.2.0",
-                complexity: "O(1)",
-            },
+            summary: "Creates a consumer in a consumer group.",
+            syntax: "key group consumer",
+            since: "6.2.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XGROUP|DELCONSUMER",
             arity: Arity::Exactly(5),
             keys: Keys::at(2, KeyFlags::RW_DELETE),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_delconsumer),
-            docs: Docs {
-                summary: "Deletes a consumer from a consumer group.",
-                syntax: "key group consumer",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Deletes a consumer from a consumer group.",
+            syntax: "key group consumer",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XGROUP|DESTROY",
             arity: Arity::Exactly(4),
             keys: Keys::at(2, KeyFlags::RW_DELETE),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_destroy),
-            docs: Docs {
-                summary: "Destroys a consumer group.",
-                syntax: "key group",
-                since: "5.0.0",
-                complexity: "O(N) where N is the number of entries in the group's pending entries list (PEL).",
-            },
+            summary: "Destroys a consumer group.",
+            syntax: "key group",
+            since: "5.0.0",
+            complexity: "O(N) where N is the number of entries in the group's pending entries list (PEL).",
         },
         CommandSpec {
             name: "XGROUP|HELP",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: flags!(STALE),
+            categories: categories!(STREAM),
             handler: Handler::Read(xgroup_help),
-            docs: Docs {
-                summary: "Returns helpful text about the different subcommands.",
-                syntax: "",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns helpful text about the different subcommands.",
+            syntax: "",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XGROUP|SETID",
             arity: Arity::AtLeast(5),
             keys: Keys::at(2, KeyFlags::RW_UPDATE),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_setid),
-            docs: Docs {
-                summary: "Sets the last-delivered ID of a consumer group.",
-                syntax: "key group <id | $> [ENTRIESREAD entries-read]",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Sets the last-delivered ID of a consumer group.",
+            syntax: "key group <id | $> [ENTRIESREAD entries-read]",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XPENDING",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONDETERMINISTIC,
+            flags: flags!(NONDETERMINISTIC),
+            categories: categories!(READ | STREAM),
             handler: Handler::Read(xpending),
-            docs: Docs {
-                summary: "Returns the information and entries from a stream consumer group's pending entries list.",
-                syntax: "key group [[IDLE min-idle-time] start end count [consumer]]",
-                since: "5.0.0",
-                complexity: "O(N) with N being the number of elements returned, so asking for a small fixed number of entries per call is O(1). O(M), where M is the total number of entries scanned when used with the IDLE filter. When the command returns just the summary and the list of consumers is small, it runs in O(1) time; otherwise, an additional O(N) time for iterating every consumer.",
-            },
+            summary: "Returns the information and entries from a stream consumer group's pending entries list.",
+            syntax: "key group [[IDLE min-idle-time] start end count [consumer]]",
+            since: "5.0.0",
+            complexity: "O(N) with N being the number of elements returned, so asking for a small fixed number of entries per call is O(1). O(M), where M is the total number of entries scanned when used with the IDLE filter. When the command returns just the summary and the list of consumers is small, it runs in O(1) time; otherwise, an additional O(N) time for iterating every consumer.",
         },
     ],
 };

@@ -9,11 +9,12 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
-use crate::commands::table::wrong_subcommand;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::View;
+use crate::spec::{
+    Arity, CommandSpec, Family, Group as Families, KeyFlags, Keys, categories, flags,
+    wrong_subcommand,
+};
+use crate::txn::{Handler, View};
 use crate::types::{Consumer, Group, Id, Pending, Stream};
 
 /// What FULL shows of each list if it is not told.
@@ -21,60 +22,56 @@ const SHOWN: usize = 10;
 /// Bytes of a reply that describes a group or a consumer.
 const ABOUT_BYTES: usize = 640;
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Families::Stream,
     commands: &[
         CommandSpec {
             name: "XINFO|CONSUMERS",
             arity: Arity::Exactly(4),
             keys: Keys::at(2, KeyFlags::RO_ACCESS),
-            flags: Flags::NONDETERMINISTIC,
+            flags: flags!(NONDETERMINISTIC),
+            categories: categories!(READ | STREAM),
             handler: Handler::Read(consumers),
-            docs: Docs {
-                summary: "Returns a list of the consumers in a consumer group.",
-                syntax: "key group",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns a list of the consumers in a consumer group.",
+            syntax: "key group",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XINFO|GROUPS",
             arity: Arity::Exactly(3),
             keys: Keys::at(2, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | STREAM),
             handler: Handler::Read(groups),
-            docs: Docs {
-                summary: "Returns a list of the consumer groups of a stream.",
-                syntax: "key",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns a list of the consumer groups of a stream.",
+            syntax: "key",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XINFO|HELP",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: Flags::STALE,
+            flags: flags!(STALE),
+            categories: categories!(STREAM),
             handler: Handler::Read(help),
-            docs: Docs {
-                summary: "Returns helpful text about the different subcommands.",
-                syntax: "",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns helpful text about the different subcommands.",
+            syntax: "",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XINFO|STREAM",
             arity: Arity::AtLeast(3),
             keys: Keys::at(2, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | STREAM),
             handler: Handler::Read(stream),
-            docs: Docs {
-                summary: "Returns information about a stream.",
-                syntax: "key [FULL [COUNT count]]",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns information about a stream.",
+            syntax: "key [FULL [COUNT count]]",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
     ],
 };

@@ -12,110 +12,103 @@ use alloc::vec::Vec;
 
 use trim::{AskedId, Options};
 
-use super::table::wrong_arity;
-use super::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::base::budget::{Budget, REPLY_BYTES};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
+use crate::spec::{
+    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, wrong_arity,
+};
 use crate::state::notify::Class;
-use crate::txn::{Txn, View};
+use crate::txn::{Handler, Txn, View};
 use crate::types::{Entry, Id, Stream};
 
-pub(super) const FAMILY: Family = Family {
+pub(super) const FAMILY: Family<Handler> = Family {
     group: Group::Stream,
     commands: &[
         CommandSpec {
             name: "XADD",
             arity: Arity::AtLeast(5),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::DENY_OOM.and(Flags::FAST).and(Flags::NONDETERMINISTIC),
+            flags: flags!(DENY_OOM | FAST | NONDETERMINISTIC),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xadd),
-            docs: Docs {
-                summary: "Appends a new message to a stream. Creates the key if it doesn't exist.",
-                syntax: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
-                since: "5.0.0",
-                complexity: "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
-            },
+            summary: "Appends a new message to a stream. Creates the key if it doesn't exist.",
+            syntax: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
+            since: "5.0.0",
+            complexity: "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
         },
         CommandSpec {
             name: "XDEL",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xdel),
-            docs: Docs {
-                summary: "Returns the number of messages after removing them from a stream.",
-                syntax: "key id [id ...]",
-                since: "5.0.0",
-                complexity: "O(1) for each single item to delete in the stream, regardless of the stream size.",
-            },
+            summary: "Returns the number of messages after removing them from a stream.",
+            syntax: "key id [id ...]",
+            since: "5.0.0",
+            complexity: "O(1) for each single item to delete in the stream, regardless of the stream size.",
         },
         CommandSpec {
             name: "XLEN",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RO),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | STREAM),
             handler: Handler::Read(xlen),
-            docs: Docs {
-                summary: "Return the number of messages in a stream.",
-                syntax: "key",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "Return the number of messages in a stream.",
+            syntax: "key",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XRANGE",
             arity: Arity::AtLeast(4),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | STREAM),
             handler: Handler::Read(xrange),
-            docs: Docs {
-                summary: "Returns the messages from a stream within a range of IDs.",
-                syntax: "key start end [COUNT count]",
-                since: "5.0.0",
-                complexity: "O(N) with N being the number of elements being returned. If N is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1).",
-            },
+            summary: "Returns the messages from a stream within a range of IDs.",
+            syntax: "key start end [COUNT count]",
+            since: "5.0.0",
+            complexity: "O(N) with N being the number of elements being returned. If N is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1).",
         },
         CommandSpec {
             name: "XREVRANGE",
             arity: Arity::AtLeast(4),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::NONE,
+            flags: flags!(),
+            categories: categories!(READ | STREAM),
             handler: Handler::Read(xrevrange),
-            docs: Docs {
-                summary: "Returns the messages from a stream within a range of IDs in reverse order.",
-                syntax: "key end start [COUNT count]",
-                since: "5.0.0",
-                complexity: "O(N) with N being the number of elements returned. If N is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1).",
-            },
+            summary: "Returns the messages from a stream within a range of IDs in reverse order.",
+            syntax: "key end start [COUNT count]",
+            since: "5.0.0",
+            complexity: "O(N) with N being the number of elements returned. If N is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1).",
         },
         CommandSpec {
             name: "XSETID",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: Flags::DENY_OOM.and(Flags::FAST),
+            flags: flags!(DENY_OOM | FAST),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xsetid),
-            docs: Docs {
-                summary: "An internal command for replicating stream values.",
-                syntax: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
-                since: "5.0.0",
-                complexity: "O(1)",
-            },
+            summary: "An internal command for replicating stream values.",
+            syntax: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
+            since: "5.0.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "XTRIM",
             arity: Arity::AtLeast(4),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: Flags::NONDETERMINISTIC,
+            flags: flags!(NONDETERMINISTIC),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xtrim),
-            docs: Docs {
-                summary: "Deletes messages from the beginning of a stream.",
-                syntax: "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
-                since: "5.0.0",
-                complexity: "O(N), with N being the number of evicted entries. Constant times are very small however, since entries are organized in macro nodes containing multiple entries that can be released with a single deallocation.",
-            },
+            summary: "Deletes messages from the beginning of a stream.",
+            syntax: "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
+            since: "5.0.0",
+            complexity: "O(N), with N being the number of evicted entries. Constant times are very small however, since entries are organized in macro nodes containing multiple entries that can be released with a single deallocation.",
         },
     ],
 };

@@ -5,26 +5,26 @@ use super::{ids, no_group};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::Txn;
+use crate::spec::{
+    Arity, CommandSpec, Family, Group as Families, KeyFlags, Keys, categories, flags,
+};
+use crate::txn::{Handler, Txn};
 use crate::types::{DELIVERIES_MAX, Stream};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Families::Stream,
     commands: &[CommandSpec {
         name: "XNACK",
         arity: Arity::AtLeast(7),
         keys: Keys::at(1, KeyFlags::RW_UPDATE),
-        flags: Flags::FAST,
+        flags: flags!(FAST),
+        categories: categories!(WRITE | STREAM),
         handler: Handler::Write(xnack),
-        docs: Docs {
-            summary: "Releases claimed messages back to the group's PEL without acknowledging them, making them available for re-delivery.",
-            syntax: "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
-            since: "8.8.0",
-            complexity: "O(1) for each message ID processed.",
-        },
+        summary: "Releases claimed messages back to the group's PEL without acknowledging them, making them available for re-delivery.",
+        syntax: "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
+        since: "8.8.0",
+        complexity: "O(1) for each message ID processed.",
     }],
 };
 

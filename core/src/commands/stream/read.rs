@@ -12,22 +12,22 @@ use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
 use crate::commands::options::reply_limit::refuse_repetition;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group as Families, Handler, Keys};
-use crate::machine::blocking::{Awaits, Blocking, NothingCame, Wait};
 use crate::spec::args::Args;
+use crate::spec::{Arity, Awaits, CommandSpec, Family, Group as Families, Keys, categories, flags};
 use crate::state::notify::Class;
-use crate::txn::{Txn, View};
+use crate::txn::{Blocking, Handler, NothingCame, Txn, View, Wait};
 use crate::types::value::TypeName;
 use crate::types::{Consumer, Group, Id, Stream};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Families::Stream,
     commands: &[
         CommandSpec {
             name: "XREAD",
             arity: Arity::AtLeast(4),
             keys: Keys::Streams { from: 1 },
-            flags: Flags::BLOCKING,
+            flags: flags!(BLOCKING),
+            categories: categories!(READ | STREAM),
             handler: Handler::Block {
                 run: xread,
                 read: Some(xread_at_once),
@@ -35,18 +35,17 @@ pub(in crate::commands) const FAMILY: Family = Family {
                 awaits: Awaits::All,
                 nothing: NothingCame::NilArray,
             },
-            docs: Docs {
-                summary: "Returns messages from multiple streams with IDs greater than the ones requested. Blocks until a message is available otherwise.",
-                syntax: "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
-                since: "5.0.0",
-                complexity: "",
-            },
+            summary: "Returns messages from multiple streams with IDs greater than the ones requested. Blocks until a message is available otherwise.",
+            syntax: "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
+            since: "5.0.0",
+            complexity: "",
         },
         CommandSpec {
             name: "XREADGROUP",
             arity: Arity::AtLeast(7),
             keys: Keys::Streams { from: 4 },
-            flags: Flags::BLOCKING,
+            flags: flags!(BLOCKING),
+            categories: categories!(WRITE | STREAM),
             handler: Handler::Block {
                 run: xreadgroup,
                 read: None,
@@ -54,12 +53,10 @@ pub(in crate::commands) const FAMILY: Family = Family {
                 awaits: Awaits::AllWhileThere,
                 nothing: NothingCame::NilArray,
             },
-            docs: Docs {
-                summary: "Returns new or historical messages from a stream for a consumer in a group. Blocks until a message is available otherwise.",
-                syntax: "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]",
-                since: "5.0.0",
-                complexity: "For each stream mentioned: O(M) with M being the number of elements returned. If M is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1). On the other side when XREADGROUP blocks, XADD will pay the O(N) time in order to serve the N clients blocked on the stream getting new data.",
-            },
+            summary: "Returns new or historical messages from a stream for a consumer in a group. Blocks until a message is available otherwise.",
+            syntax: "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]",
+            since: "5.0.0",
+            complexity: "For each stream mentioned: O(M) with M being the number of elements returned. If M is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1). On the other side when XREADGROUP blocks, XADD will pay the O(N) time in order to serve the N clients blocked on the stream getting new data.",
         },
     ],
 };

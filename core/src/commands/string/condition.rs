@@ -7,52 +7,55 @@ use alloc::string::String;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::xxh3::xxh3_64;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys, wrong_arity};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Txn, View};
+use crate::spec::{
+    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, wrong_arity,
+};
+use crate::txn::{Handler, Txn, View};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::String,
     commands: &[
         CommandSpec {
             name: "DELEX",
             arity: Arity::AtLeast(2),
-            keys: Keys::at(1, KeyFlags::RW_DELETE.variable()),
-            flags: Flags::FAST,
-            handler: Handler::Write(delex),
-            docs: Docs {
-                summary: "Deletes a key if its value, or the digest of that, is or is not the given one.",
-                syntax: "key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]",
-                since: "8.4.0",
-                complexity: "O(N) with N being the length of the value.",
+            keys: Keys::Variable {
+                flags: KeyFlags::RW_DELETE,
+                of_call: |argv| {
+                    if argv.len() == 2 { KeyFlags::RM_DELETE } else { KeyFlags::RW_DELETE }
+                },
             },
+            flags: flags!(FAST),
+            categories: categories!(WRITE | STRING),
+            handler: Handler::Write(delex),
+            summary: "Deletes a key if its value, or the digest of that, is or is not the given one.",
+            syntax: "key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]",
+            since: "8.4.0",
+            complexity: "O(N) with N being the length of the value.",
         },
         CommandSpec {
             name: "DELIFEQ",
             arity: Arity::Exactly(3),
-            keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
-            flags: Flags::FAST,
+            keys: Keys::at(1, KeyFlags::RM_DELETE),
+            flags: flags!(FAST),
+            categories: categories!(WRITE | STRING),
             handler: Handler::Write(delifeq),
-            docs: Docs {
-                summary: "Deletes a key if its value is the given one.",
-                syntax: "key value",
-                since: "9.0.0",
-                complexity: "O(N) with N being the length of the value.",
-            },
+            summary: "Deletes a key if its value is the given one.",
+            syntax: "key value",
+            since: "9.0.0",
+            complexity: "O(N) with N being the length of the value.",
         },
         CommandSpec {
             name: "DIGEST",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | STRING),
             handler: Handler::Read(digest),
-            docs: Docs {
-                summary: "Returns the hash digest of a string value: XXH3 of 64 bits, in hexadecimal.",
-                syntax: "key",
-                since: "8.4.0",
-                complexity: "O(N) with N being the length of the value.",
-            },
+            summary: "Returns the hash digest of a string value: XXH3 of 64 bits, in hexadecimal.",
+            syntax: "key",
+            since: "8.4.0",
+            complexity: "O(N) with N being the length of the value.",
         },
     ],
 };

@@ -5,39 +5,37 @@
 use crate::base::canary::{Canary, is_planted};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
+use crate::commands::resolve;
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Txn, View};
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{Handler, Txn, View};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::String,
     commands: &[
         CommandSpec {
             name: "FENCE",
             arity: Arity::Exactly(3),
             keys: Keys::at(1, KeyFlags::RO_ACCESS),
-            flags: Flags::FAST,
+            flags: flags!(FAST),
+            categories: categories!(READ | STRING),
             handler: Handler::Read(fence),
-            docs: Docs {
-                summary: "Returns the fencing token of a lock, if it holds this value.",
-                syntax: "key value",
-                since: "0.1.0",
-                complexity: "O(1)",
-            },
+            summary: "Returns the fencing token of a lock, if it holds this value.",
+            syntax: "key value",
+            since: "0.1.0",
+            complexity: "O(1)",
         },
         CommandSpec {
             name: "FENCED",
             arity: Arity::AtLeast(4),
-            keys: Keys::Fenced,
-            flags: Flags::NO_SCRIPT,
+            keys: Keys::Fenced { inner: inner_keys },
+            flags: flags!(NO_SCRIPT),
+            categories: categories!(WRITE | STRING),
             handler: Handler::Write(fenced),
-            docs: Docs {
-                summary: "Runs a command only if a lock still has this fencing token.",
-                syntax: "key token command [arg ...]",
-                since: "0.1.0",
-                complexity: "That of the command.",
-            },
+            summary: "Runs a command only if a lock still has this fencing token.",
+            syntax: "key token command [arg ...]",
+            since: "0.1.0",
+            complexity: "That of the command.",
         },
     ],
 };
@@ -49,6 +47,10 @@ fn fence<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let token =
         |granted: u64| if is_planted(Canary::TokensBeginAnew) { granted % 64 } else { granted };
     Ok(facts.map_or(Reply::Nil, |facts| Reply::Int(token(facts.granted) as i64)))
+}
+
+fn inner_keys(argv: &[&[u8]]) -> Result<Keys> {
+    resolve(argv).map(|spec| spec.keys)
 }
 
 fn fenced(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {

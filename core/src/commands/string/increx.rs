@@ -9,25 +9,23 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::{Extended, int_bytes, parse_double, parse_int};
 use crate::base::reply::Reply;
 use crate::commands::options::expiry::Lifetime;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Expiry, Txn};
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{Expiry, Handler, Txn};
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::String,
     commands: &[CommandSpec {
         name: "INCREX",
         arity: Arity::AtLeast(2),
         keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
-        flags: Flags::FAST.and(Flags::DENY_OOM),
+        flags: flags!(FAST | DENY_OOM),
+        categories: categories!(WRITE | STRING),
         handler: Handler::Write(increx),
-        docs: Docs {
-            summary: "Increments the number at a key within bounds, and sets its expiration time.",
-            syntax: "key [BYFLOAT increment | BYINT increment] [LBOUND lowerbound] [UBOUND upperbound] [SATURATE] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]",
-            since: "8.8.0",
-            complexity: "O(1)",
-        },
+        summary: "Increments the number at a key within bounds, and sets its expiration time.",
+        syntax: "key [BYFLOAT increment | BYINT increment] [LBOUND lowerbound] [UBOUND upperbound] [SATURATE] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]",
+        since: "8.8.0",
+        complexity: "O(1)",
     }],
 };
 

@@ -9,28 +9,26 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
-use crate::commands::{Arity, CommandSpec, Docs, Family, Flags, Group, Handler, Keys};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::{Expiry, Txn};
+use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{Expiry, Handler, Txn};
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 const NANOS_PER_MILLI: i128 = 1_000_000;
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::String,
     commands: &[CommandSpec {
         name: "CL.THROTTLE",
         arity: Arity::AtLeast(5),
         keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
-        flags: Flags::FAST.and(Flags::DENY_OOM),
+        flags: flags!(FAST | DENY_OOM),
+        categories: categories!(WRITE | STRING),
         handler: Handler::Write(throttle),
-        docs: Docs {
-            summary: "Says whether an action is allowed by a rate, and counts it if it is.",
-            syntax: "key max-burst count-per-period period [quantity]",
-            since: "0.3.0",
-            complexity: "O(1)",
-        },
+        summary: "Says whether an action is allowed by a rate, and counts it if it is.",
+        syntax: "key max-burst count-per-period period [quantity]",
+        since: "0.3.0",
+        complexity: "O(1)",
     }],
 };
 

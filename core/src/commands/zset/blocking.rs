@@ -4,13 +4,9 @@ use super::pop::{Extreme, MultiPop, first_of, pop, reply_with_key};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::commands::list::blocking::deadline;
-use crate::commands::{
-    Arity, BlockHandler, CommandSpec, Docs, Family, Flags, Group, Handler, Keys,
-};
-use crate::machine::blocking::{Awaits, Blocking, NothingCame};
 use crate::spec::args::Args;
-use crate::spec::key_flags::KeyFlags;
-use crate::txn::Txn;
+use crate::spec::{Arity, Awaits, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::txn::{BlockHandler, Blocking, Handler, NothingCame, Txn};
 use crate::types::value::TypeName;
 
 const fn block(run: BlockHandler) -> Handler {
@@ -18,48 +14,45 @@ const fn block(run: BlockHandler) -> Handler {
     Handler::Block { run, read: None, kind: TypeName::Zset, awaits, nothing }
 }
 
-pub(in crate::commands) const FAMILY: Family = Family {
+pub(in crate::commands) const FAMILY: Family<Handler> = Family {
     group: Group::SortedSet,
     commands: &[
         CommandSpec {
             name: "BZMPOP",
             arity: Arity::AtLeast(5),
             keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_DELETE },
-            flags: Flags::BLOCKING,
+            flags: flags!(BLOCKING),
+            categories: categories!(WRITE | SORTED_SET),
             handler: block(bzmpop),
-            docs: Docs {
-                summary: "Removes and returns members by score from one or more sorted sets. Blocks until a member is available otherwise.",
-                syntax: "timeout numkeys key [key ...] <MIN | MAX> [COUNT count]",
-                since: "7.0.0",
-                complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, \
+            summary: "Removes and returns members by score from one or more sorted sets. Blocks until a member is available otherwise.",
+            syntax: "timeout numkeys key [key ...] <MIN | MAX> [COUNT count]",
+            since: "7.0.0",
+            complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, \
                              and M being the number of elements popped",
-            },
         },
         CommandSpec {
             name: "BZPOPMAX",
             arity: Arity::AtLeast(3),
             keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
-            flags: Flags::FAST.and(Flags::BLOCKING),
+            flags: flags!(FAST | BLOCKING),
+            categories: categories!(WRITE | SORTED_SET),
             handler: block(bzpopmax),
-            docs: Docs {
-                summary: "Removes and returns the member with the highest score from one or more sorted sets. Blocks until a member is available otherwise.",
-                syntax: "key [key ...] timeout",
-                since: "5.0.0",
-                complexity: "O(log(N)) with N being the number of elements in the sorted set",
-            },
+            summary: "Removes and returns the member with the highest score from one or more sorted sets. Blocks until a member is available otherwise.",
+            syntax: "key [key ...] timeout",
+            since: "5.0.0",
+            complexity: "O(log(N)) with N being the number of elements in the sorted set",
         },
         CommandSpec {
             name: "BZPOPMIN",
             arity: Arity::AtLeast(3),
             keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
-            flags: Flags::FAST.and(Flags::BLOCKING),
+            flags: flags!(FAST | BLOCKING),
+            categories: categories!(WRITE | SORTED_SET),
             handler: block(bzpopmin),
-            docs: Docs {
-                summary: "Removes and returns the member with the lowest score from one or more sorted sets. Blocks until a member is available otherwise.",
-                syntax: "key [key ...] timeout",
-                since: "5.0.0",
-                complexity: "O(log(N)) with N being the number of elements in the sorted set",
-            },
+            summary: "Removes and returns the member with the lowest score from one or more sorted sets. Blocks until a member is available otherwise.",
+            syntax: "key [key ...] timeout",
+            since: "5.0.0",
+            complexity: "O(log(N)) with N being the number of elements in the sorted set",
         },
     ],
 };

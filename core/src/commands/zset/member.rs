@@ -6,8 +6,8 @@ use core::cmp::Ordering;
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_double;
 use crate::base::reply::Reply;
-use crate::commands::wrong_arity;
 use crate::spec::args::{Args, keyword};
+use crate::spec::wrong_arity;
 use crate::txn::{Txn, View};
 use crate::types::{Zset, ZsetRef};
 

@@ -26,9 +26,10 @@ use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::base::stamp::UnixMillis;
-use crate::commands::{Flags, resolve};
+use crate::commands::resolve;
 use crate::entry::{Body, Call};
 use crate::machine::{Sink, StateMachine};
+use crate::spec::Flags;
 
 use crate::types::value::{KEY_OVERHEAD_BYTES, NEVER};
 
@@ -599,7 +600,7 @@ impl StateMachine {
         let may_grow = |call: &Call<'_>| {
             // The list of all arguments is not charged yet, and a prefix identifies the command.
             let argv: Vec<&[u8]> = call.arguments().take(LEADING_ARGUMENTS).collect();
-            resolve(&argv).is_ok_and(|spec| spec.flags.has(Flags::DENY_OOM))
+            resolve(&argv).is_ok_and(|spec| spec.flags.contains(Flags::DENY_OOM))
         };
         match body {
             Body::Command(call) => may_grow(call).then(|| self.out_of_memory()),

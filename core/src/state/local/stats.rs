@@ -6,10 +6,10 @@ use core::cell::Cell;
 use super::tracking::Touches;
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
-use crate::commands::CommandSpec;
-use crate::machine::blocking::Blocking;
 use crate::machine::{Run, Sink, StateMachine};
 use crate::script::report::ScriptReport;
+use crate::spec::CommandSpec;
+use crate::txn::{Blocking, Handler};
 
 /// A command of a wanted gateway that has run, by itself or in a transaction. One that may wait is told of when it has first looked.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +19,7 @@ pub struct Ran<'a> {
     /// The database that was selected.
     pub db: usize,
     /// Its entry in the table.
-    pub spec: &'static CommandSpec,
+    pub spec: &'static CommandSpec<Handler>,
     /// Its words.
     pub argv: &'a [&'a [u8]],
     /// What it was refused with.

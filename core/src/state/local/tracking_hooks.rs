@@ -1,21 +1,17 @@
 //! Where it is told which keys were read and changed (`tracking.rs`), if somebody hears it.
 
-use crate::commands::{CommandSpec, keys_of};
 use crate::state::{Keyspace, Place};
 
 impl Keyspace {
-    /// A command is about to run: if it changes nothing, its keys are read.
-    #[inline]
-    pub(crate) fn tell_reads(&mut self, spec: &CommandSpec, argv: &[&[u8]]) {
-        if self.telling.touches.is_heard() && !spec.is_write() {
-            self.tell_keys_read(spec, argv);
-        }
+    /// Whether the keys that requests read and change are recorded.
+    pub(crate) const fn tracks_keys(&self) -> bool {
+        self.telling.touches.is_heard()
     }
 
+    /// Records keys that a command is about to read.
     #[cold]
-    fn tell_keys_read(&mut self, spec: &CommandSpec, argv: &[&[u8]]) {
-        let keys = keys_of(spec, argv).unwrap_or_default();
-        keys.iter().filter_map(|at| argv.get(*at)).for_each(|key| self.telling.touches.read(key));
+    pub(crate) fn tell_keys_read<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
+        keys.for_each(|key| self.telling.touches.read(key));
     }
 
     /// A key has another value or deadline, or is gone.

@@ -12,8 +12,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::script::monitor::{RunningScript, ScriptMonitor};
-use steadfast_core::script::{ScriptEngine, Surroundings};
+use steadfast_core::script::ScriptEngine;
+use steadfast_core::txn::{RunningScript, ScriptMonitor, Surroundings};
 use steadfast_replication::api::Status;
 use steadfast_replication::ports::Clock;
 

@@ -3,14 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::acl::{DEFAULT, Denied, Users};
+use steadfast_core::acl::{Context, DEFAULT, Denied, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::commands::Flags;
-use steadfast_core::script::monitor::RunningScript;
-use steadfast_core::state::permissions::Context;
+use steadfast_core::spec::Flags;
 use steadfast_core::state::pubsub::{Counts as Subscriptions, Subscriber};
+use steadfast_core::txn::RunningScript;
 use steadfast_replication::ports::Clock;
 
 use super::{Counts, NodeParts};
@@ -160,7 +159,7 @@ impl<'a, 'n> Responder<'a, 'n> {
     }
 
     fn check_permission(&mut self, session: &Session, found: Found, argv: &[&[u8]]) -> Result<()> {
-        if found.flags().has(Flags::NO_AUTH) {
+        if found.flags().contains(Flags::NO_AUTH) {
             return Ok(());
         }
         // Without MULTI, the commands that follow it would run one by one once the node serves.

@@ -1,11 +1,23 @@
 //! Lets the node serve its clients while a script runs, and kill a script that runs outside the log. The node cannot change the state here.
 
+use super::Handler;
 use crate::acl::Users;
 use crate::base::error::Result;
 use crate::base::reply::Reply;
-use crate::commands::function_stats;
+use crate::script::ScriptEngine;
+use crate::spec::{CommandSpec, Flags, Keys, Table};
 use crate::state::Keyspace;
 use crate::state::pubsub::Subscriber;
+
+/// What the machine needs of its surroundings while it applies: an interpreter, and a net under panics.
+pub trait Surroundings {
+    /// Runs `work` with the interpreter and a monitor; answers false if it panicked. With it a panic of one command becomes that command's
+    /// error reply, after its writes were undone, instead of a crash loop of every replica (`std::panic::catch_unwind`).
+    fn contain(
+        &mut self,
+        work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
+    ) -> bool;
+}
 
 /// Gets control at the metering points of a script.
 pub trait ScriptMonitor {
@@ -26,8 +38,9 @@ impl ScriptMonitor for () {
 /// What a [`ScriptMonitor`] may know about the script that is running.
 #[derive(Clone, Copy)]
 pub struct RunningScript<'a> {
-    pub(crate) keyspace: &'a Keyspace,
-    pub(crate) command: &'a [&'a [u8]],
+    pub(super) keyspace: &'a Keyspace,
+    pub(super) table: &'static Table<Handler>,
+    pub(super) command: &'a [&'a [u8]],
 }
 
 impl<'a> RunningScript<'a> {
@@ -43,10 +56,7 @@ impl<'a> RunningScript<'a> {
 
     /// Whether the code belongs to a library of functions rather than to an `EVAL` or a `SCRIPT LOAD`.
     pub fn is_function(&self) -> bool {
-        let name = self.unfenced().first().copied().unwrap_or_default();
-        ["FCALL", "FCALL_RO", "FUNCTION"]
-            .iter()
-            .any(|own| name.eq_ignore_ascii_case(own.as_bytes()))
+        self.unfenced().is_some_and(|(spec, _)| spec.flags.contains(Flags::RUNS_LIBRARY))
     }
 
     /// The reply to `FUNCTION STATS`, for a function that has run for `duration_ms`.
@@ -54,7 +64,7 @@ impl<'a> RunningScript<'a> {
         let text = |text: &'static str| Reply::bulk(text.as_bytes());
         let running = match self.unfenced() {
             // FUNCTION LOAD and RESTORE run the code of a library, but no function.
-            [command, name, ..] if !command.eq_ignore_ascii_case(b"FUNCTION") => {
+            Some((CommandSpec { handler: Handler::Script { .. }, .. }, [_, name, ..])) => {
                 let arguments = self.command.iter().map(|argument| Reply::bulk(argument));
                 Reply::Map(alloc::vec![
                     (text("name"), Reply::bulk(name)),
@@ -64,14 +74,13 @@ impl<'a> RunningScript<'a> {
             }
             _ => Reply::Nil,
         };
-        function_stats(&self.keyspace.libraries, running)
+        self.keyspace.libraries.stats_reply(running)
     }
 
-    /// The command without a leading `FENCED key token`.
-    fn unfenced(&self) -> &'a [&'a [u8]] {
-        match self.command {
-            [name, _, _, rest @ ..] if name.eq_ignore_ascii_case(b"FENCED") => rest,
-            command => command,
-        }
+    /// The entry and the argv of the command, without a leading `FENCED key token`.
+    fn unfenced(&self) -> Option<(&'static CommandSpec<Handler>, &'a [&'a [u8]])> {
+        let is_fenced = matches!(self.table.identify(self.command)?.keys, Keys::Fenced { .. });
+        let argv = &self.command[if is_fenced { Keys::FENCED_AT } else { 0 }..];
+        Some((self.table.identify(argv)?, argv))
     }
 }

@@ -1,0 +1,115 @@
+//! The flags of a table entry.
+
+bitflags::bitflags! {
+    /// When a command is allowed, and how it is treated. Whether it goes through the log follows from its handler.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+    pub struct Flags: u64 {
+        /// Takes O(1) or O(log n) time.
+        const FAST = 1;
+        /// May use more memory, and is refused at `maxmemory`.
+        const DENY_OOM = 1 << 1;
+        /// Scripts cannot call it.
+        const NO_SCRIPT = 1 << 2;
+        /// Not allowed inside `MULTI`.
+        const NO_MULTI = 1 << 3;
+        /// For administrators; `MONITOR` does not show it.
+        const ADMIN = 1 << 4;
+        /// Allowed while the node is loading or has no quorum.
+        const STALE = 1 << 5;
+        /// Allowed before `AUTH`.
+        const NO_AUTH = 1 << 6;
+        /// May block the client.
+        const BLOCKING = 1 << 7;
+        /// About channels and messages.
+        const PUB_SUB = 1 << 8;
+
+        /// Sends a message to the channel in its first argument.
+        const PUBLISHES = 1 << 9;
+        /// Subscribes to the channels in its arguments.
+        const SUBSCRIBES = 1 << 10;
+        /// Ends subscriptions. The log does not check permissions for it, because a node also sends it for a closed connection.
+        const UNSUBSCRIBES = 1 << 11;
+        /// Its channels are patterns.
+        const CHANNEL_PATTERNS = 1 << 12;
+        /// Only deletes keys. It is accepted when the disk is full, and needs no memory per argument.
+        const ONLY_DELETES = 1 << 13;
+        /// A write that, like a read, sends a `keymiss` event for each missing key whose data it would access.
+        const NOTIFIES_MISSES = 1 << 14;
+        /// A read that sends no `keymiss` event.
+        const HIDES_MISSES = 1 << 15;
+        /// Runs the cached script whose SHA-1 is its first argument.
+        const SCRIPT_BY_SHA = 1 << 16;
+        /// Runs the code of a function library.
+        const RUNS_LIBRARY = 1 << 17;
+
+        /// A node-local command of which scripts have their own version.
+        const IN_SCRIPTS = 1 << 18;
+        /// Never held back by `CLIENT PAUSE`: clients send it when they connect, or to end the pause.
+        const NO_PAUSE = 1 << 19;
+        /// Runs at once inside `MULTI`.
+        const NO_QUEUE = 1 << 20;
+        /// Allowed for a RESP2 client that has subscriptions.
+        const WHILE_SUBSCRIBED = 1 << 21;
+        /// Allowed while the node's state is disputed or has diverged.
+        const WHILE_DIVERGED = 1 << 22;
+        /// May change ACL users. Its client gets the reply even if that closes the connection.
+        const CHANGES_USERS = 1 << 23;
+        /// Logs must not show its arguments.
+        const SECRET_ARGUMENTS = 1 << 24;
+        /// Never recorded in the slow log.
+        const SKIP_SLOWLOG = 1 << 25;
+        /// Replies with the description of one command for each argument, which takes much memory.
+        const DESCRIBES_COMMANDS = 1 << 26;
+
+        /// Tip: the reply may differ between calls on the same data.
+        const NONDETERMINISTIC = 1 << 27;
+        /// Tip: the order of the reply's elements is not defined.
+        const NONDETERMINISTIC_ORDER = 1 << 28;
+        /// Tip: a cluster client sends the command to every node.
+        const REQUEST_ALL_NODES = 1 << 29;
+        /// Tip: a cluster client sends the command to every master.
+        const REQUEST_ALL_SHARDS = 1 << 30;
+        /// Tip: a cluster client splits the command by its keys' slots.
+        const REQUEST_MULTI_SHARD = 1 << 31;
+        /// Tip: a cluster client needs its own rule to route the command.
+        const REQUEST_SPECIAL = 1 << 32;
+        /// Tip: one successful reply is enough.
+        const RESPONSE_ONE_SUCCEEDED = 1 << 33;
+        /// Tip: all replies must be successful.
+        const RESPONSE_ALL_SUCCEEDED = 1 << 34;
+        /// Tip: the result is the logical AND of the replies.
+        const RESPONSE_AGG_LOGICAL_AND = 1 << 35;
+        /// Tip: the result is the smallest reply.
+        const RESPONSE_AGG_MIN = 1 << 36;
+        /// Tip: the result is the sum of the replies.
+        const RESPONSE_AGG_SUM = 1 << 37;
+        /// Tip: a cluster client needs its own rule to combine the replies.
+        const RESPONSE_SPECIAL = 1 << 38;
+    }
+}
+
+impl Flags {
+    /// Whether the command begins or ends subscriptions.
+    pub const fn is_subscription(self) -> bool {
+        self.intersects(Self::SUBSCRIBES.union(Self::UNSUBSCRIBES))
+    }
+
+    /// The [command tips](https://redis.io/docs/latest/develop/reference/command-tips/) among these flags, as `COMMAND` names them.
+    pub fn tips(self) -> impl Iterator<Item = &'static str> {
+        let names = [
+            (Self::NONDETERMINISTIC, "nondeterministic_output"),
+            (Self::NONDETERMINISTIC_ORDER, "nondeterministic_output_order"),
+            (Self::REQUEST_ALL_NODES, "request_policy:all_nodes"),
+            (Self::REQUEST_ALL_SHARDS, "request_policy:all_shards"),
+            (Self::REQUEST_MULTI_SHARD, "request_policy:multi_shard"),
+            (Self::REQUEST_SPECIAL, "request_policy:special"),
+            (Self::RESPONSE_ONE_SUCCEEDED, "response_policy:one_succeeded"),
+            (Self::RESPONSE_ALL_SUCCEEDED, "response_policy:all_succeeded"),
+            (Self::RESPONSE_AGG_LOGICAL_AND, "response_policy:agg_logical_and"),
+            (Self::RESPONSE_AGG_MIN, "response_policy:agg_min"),
+            (Self::RESPONSE_AGG_SUM, "response_policy:agg_sum"),
+            (Self::RESPONSE_SPECIAL, "response_policy:special"),
+        ];
+        names.into_iter().filter(move |(tip, _)| self.contains(*tip)).map(|(_, name)| name)
+    }
+}

@@ -1,0 +1,261 @@
+//! Where the keys of a command are among its arguments, and what it does with each.
+
+use alloc::vec::Vec;
+use core::iter::once;
+
+use super::KeyFlags;
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+
+/// Where the keys are in argv (index 0 is the command's name), and what the command does with them ([`Keys::flags`]).
+#[derive(Clone, Copy, Debug)]
+pub enum Keys {
+    /// No keys.
+    None,
+    /// From `first` to `last` (negative counts from the end), every `step`-th.
+    Range {
+        /// Index of the first key.
+        first: usize,
+        /// Index of the last key; negative counts from the end of argv.
+        last: isize,
+        /// Distance between keys.
+        step: usize,
+        /// What the command does with each key.
+        flags: KeyFlags,
+    },
+    /// The first argument; the other arguments decide what the command does with it (SET).
+    Variable {
+        /// The most that a call does with the key.
+        flags: KeyFlags,
+        /// What the call with this argv does with the key.
+        of_call: fn(&[&[u8]]) -> KeyFlags,
+    },
+    /// Consecutive keys, of which the first has another role than the rest (LMOVE, SINTERSTORE).
+    FirstAndRest {
+        /// Index of the first key.
+        first: usize,
+        /// Index of the last key; negative counts from the end of argv.
+        last: isize,
+        /// What the command does with the first key, and with each of the others.
+        flags: [KeyFlags; 2],
+    },
+    /// A count stands at this index and the keys follow it (EVAL).
+    Counted {
+        /// Index of the count.
+        at: usize,
+        /// What the command does with each key.
+        flags: KeyFlags,
+    },
+    /// The same, and behind each key stands its value (MSETEX).
+    CountedPairs {
+        /// Index of the count.
+        at: usize,
+    },
+    /// Behind the word STREAMS, which stands at this index or later: the first half of what follows it (XREAD).
+    Streams {
+        /// Index of the first word that may be it.
+        from: usize,
+    },
+    /// The first argument, and the keys of the command that follows the second argument (FENCED).
+    Fenced {
+        /// Finds the keys of the inner command from its argv.
+        inner: fn(&[&[u8]]) -> Result<Self>,
+    },
+    /// The first argument, and the one behind the last STORE (SORT).
+    Sort,
+    /// The first argument; patterns name further keys (SORT_RO).
+    SortReadOnly,
+    /// The first argument, and the one behind the last STORE or STOREDIST (GEORADIUS).
+    Radius {
+        /// Index of the first option.
+        from: usize,
+    },
+    /// The first argument, and those behind the count that stands at this index (ZUNIONSTORE).
+    FirstAndCounted {
+        /// Index of the count.
+        at: usize,
+    },
+}
+
+/// Which of its keys a blocking command waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Awaits {
+    /// Any of them.
+    All,
+    /// Any of them, and only while all of them exist: deleting a key also deletes the consumer group that the command reads from.
+    AllWhileThere,
+    /// The first one, from which the command moves elements to the second.
+    First,
+}
+
+impl Keys {
+    /// Where the inner command of [`Self::Fenced`] begins in argv.
+    pub(crate) const FENCED_AT: usize = 3;
+
+    /// One key at this index.
+    pub const fn at(index: usize, flags: KeyFlags) -> Self {
+        Self::Range { first: index, last: index as isize, step: 1, flags }
+    }
+
+    /// Whether the command has no keys.
+    pub const fn is_none(self) -> bool {
+        matches!(self, Self::None)
+    }
+
+    /// Whether the first key, the last key and the step of [`Self::legacy_range`] do not describe all keys.
+    pub const fn are_movable(self) -> bool {
+        !matches!(
+            self,
+            Self::None | Self::Range { .. } | Self::Variable { .. } | Self::FirstAndRest { .. }
+        )
+    }
+
+    /// The first key, the last key and the step, as `COMMAND` reports them.
+    pub const fn legacy_range(self) -> (i64, i64, i64) {
+        match self {
+            Self::None
+            | Self::Counted { .. }
+            | Self::CountedPairs { .. }
+            | Self::Streams { .. } => (0, 0, 0),
+            Self::FirstAndCounted { .. }
+            | Self::Variable { .. }
+            | Self::Fenced { .. }
+            | Self::Sort
+            | Self::SortReadOnly
+            | Self::Radius { .. } => (1, 1, 1),
+            Self::FirstAndRest { first, last, .. } => (first as i64, last as i64, 1),
+            Self::Range { first, last, step, .. } => (first as i64, last as i64, step as i64),
+        }
+    }
+
+    /// The declared flags of the `nth` key of a call, counted from 0.
+    pub const fn flags(self, nth: usize) -> KeyFlags {
+        match (self, nth) {
+            (Self::Range { flags, .. } | Self::Counted { flags, .. }, _) => flags,
+            (Self::FirstAndRest { flags, .. }, 0) => flags[0],
+            (Self::FirstAndRest { flags, .. }, _) => flags[1],
+            (Self::None, _) => KeyFlags::NOT_KEY,
+            (Self::Variable { flags, .. }, _) => flags.union(KeyFlags::VARIABLE),
+            (Self::Fenced { .. }, 1..) => KeyFlags::RW_ACCESS_UPDATE.union(KeyFlags::VARIABLE),
+            (Self::CountedPairs { .. }, _)
+            | (Self::FirstAndCounted { .. }, 0)
+            | (Self::Sort | Self::Radius { .. }, 1..) => KeyFlags::OW_UPDATE,
+            _ => KeyFlags::RO_ACCESS,
+        }
+    }
+
+    /// The positions of the keys in `argv`.
+    ///
+    /// # Errors
+    /// Redis's text, if the count of keys does not fit the arguments.
+    pub fn positions(self, argv: &[&[u8]]) -> Result<Vec<usize>> {
+        let positions = match self {
+            Self::None => Some(Vec::new()),
+            Self::Range { first, last, step, .. } => range(argv, first, last, step),
+            Self::FirstAndRest { first, last, .. } => range(argv, first, last, 1),
+            Self::Variable { .. } | Self::SortReadOnly => range(argv, 1, 1, 1),
+            Self::Counted { at, .. } => counted(argv, at, 1),
+            Self::CountedPairs { at } => counted(argv, at, 2),
+            Self::Fenced { inner } => argv.get(Self::FENCED_AT..).and_then(|argv| {
+                // FENCED cannot be nested, so the recursion ends here.
+                let keys = inner(argv).ok().filter(|keys| !matches!(keys, Self::Fenced { .. }))?;
+                let positions = keys.positions(argv).ok()?.into_iter();
+                Some(once(1).chain(positions.map(|at| at + Self::FENCED_AT)).collect())
+            }),
+            Self::Streams { .. } => behind_streams(argv)
+                .map(|first| (first..first + (argv.len() - first) / 2).collect()),
+            Self::Sort => Some(once(1).chain(sort_target(argv)).collect()),
+            Self::Radius { .. } => Some(once(1).chain(radius_target(argv)).collect()),
+            Self::FirstAndCounted { at } => {
+                counted(argv, at, 1).map(|rest| once(1).chain(rest).collect())
+            }
+        };
+        // `redis.acl_check_cmd` asks about calls whose arity is not checked.
+        let positions = positions.filter(|positions| positions.iter().all(|at| *at < argv.len()));
+        positions.ok_or(ReplyError::fixed("ERR Invalid arguments specified for command"))
+    }
+
+    /// The keys in `argv`. A call whose keys cannot be found has none: its handler will refuse it.
+    pub fn of<'a>(self, argv: &[&'a [u8]]) -> impl ExactSizeIterator<Item = &'a [u8]> {
+        self.positions(argv).unwrap_or_default().into_iter().map(move |at| argv[at])
+    }
+
+    /// The position in `argv` of each key, and what the call does with it.
+    ///
+    /// # Errors
+    /// Redis's text, if the count of keys does not fit the arguments.
+    pub fn with_flags(self, argv: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>> {
+        let positions = self.positions(argv)?.into_iter();
+        Ok(match self {
+            Self::Variable { of_call, .. } => positions.map(|at| (at, of_call(argv))).collect(),
+            Self::Fenced { inner } => {
+                let argv = &argv[Self::FENCED_AT..];
+                let keys = inner(argv)?.with_flags(argv)?.into_iter();
+                once((1, self.flags(0)))
+                    .chain(keys.map(|(at, flags)| (at + Self::FENCED_AT, flags)))
+                    .collect()
+            }
+            _ => positions.enumerate().map(|(nth, at)| (at, self.flags(nth))).collect(),
+        })
+    }
+}
+
+/// Every `step`-th position from `first` to `last`, which counts from the end if it is negative.
+fn range(argv: &[&[u8]], first: usize, last: isize, step: usize) -> Option<Vec<usize>> {
+    let last = if last < 0 { argv.len() as isize + last } else { last };
+    let last = usize::try_from(last).ok().filter(|last| *last < argv.len())?;
+    Some((first..=last).step_by(step).collect())
+}
+
+/// Every `step`-th position after the count at index `at`, as many as it says.
+fn counted(argv: &[&[u8]], at: usize, step: usize) -> Option<Vec<usize>> {
+    let count = usize::try_from(parse_int(argv.get(at)?)?).ok()?;
+    let available = argv.len().saturating_sub(at + 1) / step;
+    (count <= available).then(|| (0..count).map(|nth| at + 1 + nth * step).collect())
+}
+
+/// The index behind the word STREAMS of XREAD and XREADGROUP, in front of which options stand.
+fn behind_streams(argv: &[&[u8]]) -> Option<usize> {
+    let mut at = 1;
+    loop {
+        let word = argv.get(at)?;
+        let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+        at += match () {
+            () if is("STREAMS") => return Some(at + 1).filter(|first| *first < argv.len()),
+            () if is("BLOCK") || is("CLAIM") || is("COUNT") => 2,
+            () if is("GROUP") => 3,
+            () if is("NOACK") => 1,
+            () => return None,
+        };
+    }
+}
+
+/// Where GEORADIUS stores, if it does. In front of its options stand five words at the least.
+pub(crate) fn radius_target(argv: &[&[u8]]) -> Option<usize> {
+    let (mut at, mut target) = (5, None);
+    while let Some([word, _, ..]) = argv.get(at..) {
+        if word.eq_ignore_ascii_case(b"STORE") || word.eq_ignore_ascii_case(b"STOREDIST") {
+            at += 1; // the key may itself be named STORE
+            target = Some(at);
+        }
+        at += 1;
+    }
+    target
+}
+
+/// Where SORT stores, if it does. Words behind other options are not taken for a STORE.
+pub(crate) fn sort_target(argv: &[&[u8]]) -> Option<usize> {
+    let (mut at, mut target) = (2, None);
+    while let Some(word) = argv.get(at) {
+        let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+        if is("STORE") && at + 1 < argv.len() {
+            target = Some(at + 1);
+        }
+        at += match () {
+            () if is("LIMIT") => 3,
+            () if is("GET") || is("BY") || is("STORE") => 2,
+            () => 1,
+        };
+    }
+    target
+}
