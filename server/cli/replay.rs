@@ -148,7 +148,7 @@ fn restore(log: &Salvage<FileDisk>, index: u64) -> Result<StateMachine, Box<dyn 
     for chunk in log.snapshot(index) {
         restoring.feed(&chunk?)?;
     }
-    Ok(restoring.finish()?)
+    Ok(restoring.finish().map(StateMachine::from)?)
 }
 
 fn apply(

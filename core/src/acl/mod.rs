@@ -38,27 +38,10 @@ const MEMORY_PER_BYTE: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Change(Box<[u8]>, Option<Arc<User>>);
 
-/// The users, and what there is to be told of them once a request has ended.
-#[derive(Debug, Default)]
-pub(crate) struct Acl {
-    pub(crate) users: Users,
-    /// What the request being applied was denied.
-    pub(crate) denials: Vec<Denial>,
-    /// Users that it has changed.
-    pub(crate) changed: Vec<Changed>,
-}
-
 impl Change {
     /// Estimated bytes of the user that the change keeps.
     pub(crate) fn bytes(&self) -> usize {
         self.1.as_ref().map_or(0, |user| MEMORY_PER_BYTE * record(&self.0, user).len())
-    }
-}
-
-impl Acl {
-    /// Whether there is something to be told.
-    pub(crate) const fn has_news(&self) -> bool {
-        !self.denials.is_empty() || !self.changed.is_empty()
     }
 }
 

@@ -15,7 +15,7 @@ pub mod error;
 pub mod glob;
 pub mod key_hash;
 pub mod number;
-pub(crate) mod prefetch;
+pub mod prefetch;
 pub mod quoting;
 pub mod reply;
 pub(crate) mod rng;

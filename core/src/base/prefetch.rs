@@ -1,5 +1,8 @@
 //! Hints to the processor of what is read soon. It does not wait for them, and nothing but time depends on them.
 
+/// The number of keys that are prefetched at once: as many as the processor can wait for.
+pub const PREFETCHED_KEYS_MAX: usize = 16;
+
 /// Bytes of a cache line.
 const LINE_BYTES: usize = 64;
 

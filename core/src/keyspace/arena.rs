@@ -150,6 +150,7 @@ impl Heap {
         if segment.dead < segment.bytes.len() {
             return;
         }
+        assert!(segment.dead == segment.bytes.len(), "the bytes of an item are freed once");
         self.used -= segment.dead;
         self.dead -= segment.dead;
         segment.dead = 0;

@@ -30,7 +30,7 @@ fn next_field_due(item: &ItemRef<'_>) -> Option<u64> {
 }
 
 impl Deadlines {
-    pub(crate) fn add(&mut self, deadline: Deadline) {
+    pub(super) fn add(&mut self, deadline: Deadline) {
         if deadline.at != NEVER {
             self.order.insert(deadline);
             self.count += 1;
@@ -39,11 +39,10 @@ impl Deadlines {
     }
 
     /// Removes one; `shared` says whether another key still has the same deadline, slot and hash.
-    pub(crate) fn remove(&mut self, deadline: Deadline, shared: bool) {
+    pub(super) fn remove(&mut self, deadline: Deadline, shared: bool) {
         if deadline.at != NEVER {
-            if !shared {
-                self.order.remove(&deadline);
-            }
+            let was_listed = shared || self.order.remove(&deadline);
+            assert!(was_listed, "the expiry index lists every key that has a deadline");
             self.count -= 1;
             self.sum -= u128::from(deadline.at);
         }
@@ -59,21 +58,23 @@ impl Deadlines {
     }
 
     /// Forgets the first one, of a database that is being freed; whether there was one.
-    pub(crate) fn drop_first(&mut self) -> bool {
+    pub(super) fn drop_first(&mut self) -> bool {
         self.order.pop_first().is_some() || self.fields.pop_first().is_some()
     }
 
     /// The next deadline of a field of this item, if it has any, counts from now on, or no more.
-    pub(crate) fn count_fields(&mut self, item: ItemRef<'_>, counts: bool) {
+    pub(super) fn count_fields(&mut self, item: ItemRef<'_>, counts: bool) {
         if let Some(at) = next_field_due(&item) {
             let entry = (at, item.key.into());
-            let _ = if counts { self.fields.insert(entry) } else { self.fields.remove(&entry) };
+            let has_changed =
+                if counts { self.fields.insert(entry) } else { self.fields.remove(&entry) };
+            assert!(has_changed, "the expiry index lists each hash with field deadlines once");
         }
     }
 
     /// An item gets other contents.
     #[inline]
-    pub(crate) fn exchange_fields(&mut self, old: &ItemRef<'_>, new: &ItemRef<'_>) {
+    pub(super) fn exchange_fields(&mut self, old: &ItemRef<'_>, new: &ItemRef<'_>) {
         if next_field_due(old) != next_field_due(new) {
             self.count_fields(*old, false);
             self.count_fields(*new, true);

@@ -1,9 +1,234 @@
-//! The storage of one database: hash slots, the arena that holds their items, the expiry index, tombstones,
-//! and the copy-on-write data of a snapshot in progress.
+//! Stores the keys of all databases. It knows nothing of commands, revisions or undo.
+//!
+//! [`Keyspace`] owns the databases. Each change goes through its methods (`changes.rs`), which keep the digest, the memory estimate, the
+//! expiry index and the data of a snapshot in progress consistent with the items.
+//!
+//! A database has 16,384 slots, which are allocated on first use. A slot keeps its items in insertion order, and removes one by swapping it
+//! with the last. That order is replicated. The items of 256 neighbouring slots share an arena (`arena.rs`), which also holds short
+//! strings and small hashes, sets and sorted sets. Other values are stored beside it.
+//!
+//! Four things in here differ between replicas, and no result may depend on them: the layout of the arenas, each key's LRU word, the
+//! prefetch cache, and the copies for a snapshot in progress (`cow.rs`).
 
 mod arena;
+mod changes;
 pub(crate) mod cow;
+mod database;
+mod databases;
 pub(crate) mod expiry_index;
+mod freeze;
+pub(crate) mod locks;
+pub(crate) mod prefetch;
 pub(crate) mod slot;
 pub(crate) mod slot_groups;
+mod slot_tables;
 pub(crate) mod tombstones;
+
+use alloc::vec::Vec;
+use core::cell::{Cell, RefCell};
+
+pub(crate) use database::Database;
+pub(crate) use databases::{Databases, is_charged};
+
+use database::Usage;
+use expiry_index::Deadline;
+use locks::LockUsage;
+use prefetch::Prefetched;
+use slot::SlotRef;
+
+use crate::base::key_hash::hash_of;
+use crate::types::value::ItemRef;
+
+/// The location of an item. It changes when another key of the slot is removed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Place {
+    pub(crate) db: usize,
+    pub(crate) slot: u16,
+    pub(crate) position: usize,
+}
+
+/// All databases.
+#[derive(Debug, Default)]
+pub(crate) struct Keyspace {
+    databases: Databases,
+    hash_key: [u64; 2],
+    /// The sum of the databases' usage.
+    usage: Usage,
+    /// Whether a snapshot is in progress.
+    is_frozen: bool,
+    /// Databases that were flushed before the snapshot in progress had written them.
+    flushed: Vec<Database>,
+    /// The buffer in which digest terms are computed.
+    scratch: Vec<u8>,
+    prefetched: RefCell<Prefetched>,
+    /// An item that a lookup could not decode.
+    unreadable: Cell<Option<Place>>,
+}
+
+impl Keyspace {
+    pub(crate) const fn databases(&self) -> &Databases {
+        &self.databases
+    }
+
+    pub(crate) fn db(&self, db: usize) -> &Database {
+        &self.databases[db]
+    }
+
+    /// The secret key of the hash function for keys.
+    pub(crate) const fn hash_key(&self) -> [u64; 2] {
+        self.hash_key
+    }
+
+    /// The hash of a key within its slot.
+    pub(crate) fn hash(&self, key: &[u8]) -> u64 {
+        hash_of(self.hash_key, key)
+    }
+
+    /// The number of keys in all databases, including those that have expired and are not deleted yet.
+    pub(crate) fn key_count(&self) -> usize {
+        self.databases.iter().map(Database::key_count).sum()
+    }
+
+    /// Estimated bytes of all keys and values.
+    pub(crate) const fn used_bytes(&self) -> u64 {
+        self.usage.item_bytes
+    }
+
+    /// The charge for the slot tables of the databases beyond the first 16.
+    pub(crate) const fn table_bytes(&self) -> u64 {
+        self.usage.table_bytes
+    }
+
+    /// Estimated bytes that deleting all keys would free.
+    pub(crate) const fn charged_bytes(&self) -> u64 {
+        self.usage.item_bytes + self.usage.table_bytes
+    }
+
+    /// The memory of the lock-like keys of all databases.
+    pub(crate) const fn locks(&self) -> &LockUsage {
+        &self.usage.locks
+    }
+
+    /// Finds a key, even if it has expired.
+    pub(crate) fn find(&self, db: usize, key: &[u8]) -> Option<Place> {
+        self.find_or_slot(db, key).ok()
+    }
+
+    /// Like [`Self::find`], but returns the slot of a missing key.
+    #[inline]
+    pub(crate) fn find_or_slot(&self, db: usize, key: &[u8]) -> Result<Place, u16> {
+        let (slot, hash) = self.address(key);
+        let position = self.databases[db].slots.at(slot).find(hash, key).ok_or(slot)?;
+        Ok(Place { db, slot, position })
+    }
+
+    /// Like [`Self::find`], and also returns the item.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // an item is large, and few callers need all of it
+    pub(crate) fn find_item(&self, db: usize, key: &[u8]) -> Option<(Place, ItemRef<'_>)> {
+        let (slot, hash) = self.address(key);
+        let items = self.databases[db].slots.at(slot);
+        // The first candidate is nearly always the key, and is then decoded only once.
+        let mut position = items.first_candidate(hash)?;
+        loop {
+            let place = Place { db, slot, position };
+            let item = self.read(items, place);
+            if item.key == key {
+                return Some((place, item));
+            }
+            position = items.find(hash, key)?;
+        }
+    }
+
+    /// Finds a key that has not expired at `now`.
+    pub(crate) fn live(&self, db: usize, key: &[u8], now: u64) -> Option<(Place, ItemRef<'_>)> {
+        self.find_item(db, key).filter(|(_, item)| item.record.is_live(now))
+    }
+
+    /// Finds the key of an entry of the expiry index.
+    pub(crate) fn find_deadline(&self, db: usize, due: Deadline) -> Place {
+        let items = self.databases[db].slots.at(due.slot);
+        let position = items.find_deadline(self.hash_key, due.hash, due.at);
+        Place {
+            db,
+            slot: due.slot,
+            position: position.expect("every deadline in the index has its key"),
+        }
+    }
+
+    /// The key at `rank` of a database, counted slot by slot.
+    pub(crate) fn nth(&self, db: usize, rank: usize) -> Option<Place> {
+        let (slot, position) = self.databases[db].place(rank)?;
+        Some(Place { db, slot, position })
+    }
+
+    #[inline]
+    pub(crate) fn item(&self, place: Place) -> ItemRef<'_> {
+        self.read(self.databases[place.db].slots.at(place.slot), place)
+    }
+
+    /// The items of a slot, in order.
+    pub(crate) fn items(
+        &self,
+        db: usize,
+        slot: u16,
+    ) -> impl ExactSizeIterator<Item = ItemRef<'_>> + Clone {
+        let items = self.databases[db].slots.at(slot);
+        (0..items.len()).map(move |position| self.read(items, Place { db, slot, position }))
+    }
+
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // as `find_item`
+    fn read<'a>(&self, items: SlotRef<'a>, place: Place) -> ItemRef<'a> {
+        match items.try_item(place.position) {
+            Some(item) => item,
+            None => self.fail(place),
+        }
+    }
+
+    #[cold]
+    fn fail(&self, place: Place) -> ! {
+        self.unreadable.set(Some(place));
+        panic!("{}: database {}, slot {}", slot::UNREADABLE, place.db, place.slot)
+    }
+
+    /// An item that a lookup could not decode. That lookup has panicked, and the node must stop even if the panic was caught.
+    pub(crate) const fn unreadable(&self) -> Option<Place> {
+        self.unreadable.get()
+    }
+
+    /// Asserts that the totals equal the sums over the databases, and that each database's counters agree with each other.
+    pub(crate) fn assert_totals(&self) {
+        self.databases.iter().for_each(Database::assert_counters);
+        let sum =
+            |part: fn(&Usage) -> u64| self.databases.iter().map(|it| part(&it.usage)).sum::<u64>();
+        let parts: [fn(&Usage) -> u64; 3] =
+            [|usage| usage.item_bytes, |usage| usage.table_bytes, |usage| usage.locks.bytes()];
+        assert_eq!(
+            parts.map(|part| part(&self.usage)),
+            parts.map(sum),
+            "the memory totals are the sums over the databases"
+        );
+    }
+
+    /// A key's LRU or LFU data, which is local to this node. `None` until it is first set.
+    #[inline]
+    pub(crate) fn lru_word(&self, place: Place) -> Option<&Cell<u32>> {
+        self.databases[place.db].slots.at(place.slot).word(place.position)
+    }
+
+    pub(crate) fn set_lru_word(&mut self, place: Place, word: u32) {
+        self.databases[place.db].slots.at_mut(place.slot).set_word(place.position, word);
+    }
+
+    /// Gives all keys the same LRU word.
+    pub(crate) fn reset_lru_words(&mut self, word: u32) {
+        self.databases.iter_mut().for_each(|database| database.slots.reset_words(word));
+    }
+
+    /// Lets a test corrupt an item.
+    #[cfg(test)]
+    pub(crate) fn slot_to_damage(&mut self, place: Place) -> slot::SlotMut<'_> {
+        self.databases[place.db].slots.at_mut(place.slot)
+    }
+}

@@ -15,7 +15,7 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::entry::Body;
-use crate::state::{Limits, Start};
+use crate::state::{Limits, Savepoint};
 
 /// Bytes by which the state may grow between two steps of a snapshot, however much the snapshot holds. That amount is overestimated for
 /// collections, which share most of their memory with the state.
@@ -31,23 +31,23 @@ const TOO_SLOW: ReplyError = ReplyError::fixed(
     "ERR the transaction has used up its budget of instructions (script-instructions-max); it was not applied. Split it into smaller ones",
 );
 /// The reply to a request whose parts were discarded as they arrived.
-pub(crate) const REQUEST_TOO_LARGE: ReplyError = ReplyError::fixed(
+pub(super) const REQUEST_TOO_LARGE: ReplyError = ReplyError::fixed(
     "OOM the request is too large for the available memory; it was not applied. Send smaller values or batches, delete keys, or give \
      the nodes more memory",
 );
 /// The reply to a read that exceeds the budget of its node.
-pub(crate) const READ_TOO_LARGE: ReplyError = ReplyError::fixed(
+pub(super) const READ_TOO_LARGE: ReplyError = ReplyError::fixed(
     "OOM the read needs more memory than this node has available. Ask for less at once, for example with SCAN or a range, or give the \
      node more memory",
 );
 
 /// The reply to a read that has panicked.
-pub(crate) const READ_PANICKED: ReplyError =
+pub(super) const READ_PANICKED: ReplyError =
     ReplyError::fixed("ERR internal error: the command was stopped; it had nothing to apply");
 
 /// The memory limits of this replica alone. They never change the outcome of a write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LocalLimits {
+pub(super) struct LocalLimits {
     /// The most that the state, a request and a snapshot in progress may take together.
     total_max: u64,
     /// The least that the state has held since the last step of the snapshot in progress.
@@ -65,14 +65,14 @@ impl Default for LocalLimits {
 }
 
 impl LocalLimits {
-    pub(crate) const fn note_snapshot_written(&mut self) {
+    pub(super) const fn note_snapshot_written(&mut self) {
         self.abandoned_snapshots = 0;
     }
 }
 
 /// Why a request is rolled back, other than for memory.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Aborted {
+pub(super) enum Aborted {
     /// A command panicked.
     Panicked,
     /// A transaction has used up its budget of instructions.
@@ -82,7 +82,7 @@ pub(crate) enum Aborted {
 /// One run of a request.
 struct Attempt {
     limits: Limits,
-    start: Start,
+    start: Savepoint,
     deliveries: usize,
 }
 
@@ -107,7 +107,7 @@ impl StateMachine {
 
     /// The most that the last request or read was charged, in bytes, in addition to what the state held before it.
     pub fn last_charge(&self) -> u64 {
-        self.keyspace.budget.peak().saturating_sub(self.charged_from.get())
+        self.state.budget().peak().saturating_sub(self.charged_from.get())
     }
 
     /// Runs `request` and commits its changes, or rolls all of them back. `body` names keys that must not be evicted for it; without it,
@@ -116,7 +116,7 @@ impl StateMachine {
     /// # Errors
     /// The request exceeded its budget, or panicked.
     #[inline]
-    pub(crate) fn atomically<T>(
+    pub(super) fn atomically<T>(
         &mut self,
         body: Option<&Body<'_>>,
         sink: &mut dyn Sink,
@@ -126,11 +126,11 @@ impl StateMachine {
         loop {
             let attempt = self.begin_attempt();
             let outcome = request(self, sink);
-            let stored = self.keyspace.stored_bytes();
-            let fits = !self.keyspace.budget.is_exceeded() && stored <= attempt.limits.stored_max;
+            let stored = self.state.stored_bytes();
+            let fits = !self.state.budget().is_exceeded() && stored <= attempt.limits.stored_max;
             match outcome {
                 Ok(outcome) if fits => {
-                    self.keyspace.commit();
+                    self.state.commit();
                     return Ok(outcome);
                 }
                 outcome => self.retry(&attempt, outcome.err(), body, &mut evicted, sink)?,
@@ -140,33 +140,35 @@ impl StateMachine {
 
     #[inline]
     fn begin_attempt(&mut self) -> Attempt {
-        let mut limits = self.keyspace.limits();
+        self.state.assert_committed();
+        let mut limits = self.state.limits();
         if is_planted(Canary::BudgetOfReplica) {
             limits.total_max = self.local_limits.total_max;
             limits.stored_max = limits.total_max;
         }
-        self.keyspace.budget.start(limits.stored, limits.total_max);
+        self.state.budget().start(limits.stored, limits.total_max);
         if self.holds_local_memory() {
             let limit = self.local_limit(limits.stored);
-            self.keyspace.budget.restrict(limit);
+            self.state.budget().restrict(limit);
         }
         self.charged_from.set(limits.stored);
-        Attempt { limits, start: self.keyspace.start(), deliveries: self.deliveries.len() }
+        Attempt { limits, start: self.state.savepoint(), deliveries: self.deliveries.len() }
     }
 
     const fn holds_local_memory(&self) -> bool {
-        self.keyspace.holds_local_memory() || self.local_limits.lent > 0
+        self.state.holds_local_memory() || self.local_limits.lent > 0
     }
 
     /// The most that the state and a request may take without releasing the memory that only this replica holds.
     fn local_limit(&mut self, stored: u64) -> u64 {
         let local = &mut self.local_limits;
         local.stored_min = local.stored_min.min(stored);
-        let snapshot = self.keyspace.frozen_bytes() + self.keyspace.snapshot_copies_left();
-        let parts = self.keyspace.room.partial_bytes;
+        let snapshot =
+            self.state.keyspace.frozen_bytes() + self.state.keyspace.snapshot_copies_left();
+        let parts = self.state.gateways.partial_bytes();
         let beside_snapshot = local.total_max.saturating_sub(snapshot);
         let limit = beside_snapshot.max(local.stored_min + SNAPSHOT_TOLERANCE_BYTES);
-        limit.saturating_sub(self.keyspace.unfreed_bytes() + local.lent + parts)
+        limit.saturating_sub(self.state.unfreed_bytes() + local.lent + parts)
     }
 
     /// Snapshots that were abandoned to free memory since one was last completed. If this keeps growing, the caller should stop applying
@@ -175,18 +177,18 @@ impl StateMachine {
         self.local_limits.abandoned_snapshots
     }
 
-    pub(crate) fn abandon_snapshot_for_memory(&mut self) {
+    pub(super) fn abandon_snapshot_for_memory(&mut self) {
         self.local_limits.abandoned_snapshots += 1;
         self.abandon_snapshot();
     }
 
     /// Gives the snapshot in progress half of the free memory for copies, until its next step.
-    pub(crate) fn renew_snapshot_allowance(&mut self) {
-        let stored = self.keyspace.stored_bytes();
+    pub(super) fn renew_snapshot_allowance(&mut self) {
+        let stored = self.state.stored_bytes();
         self.local_limits.stored_min = stored;
         let free =
-            self.local_limits.total_max.saturating_sub(stored + self.keyspace.frozen_bytes());
-        self.keyspace.allow_snapshot_copies((free / 2).max(SNAPSHOT_COPIES_BYTES_MIN));
+            self.local_limits.total_max.saturating_sub(stored + self.state.keyspace.frozen_bytes());
+        self.state.allow_snapshot_copies((free / 2).max(SNAPSHOT_COPIES_BYTES_MIN));
     }
 
     /// Rolls a failed attempt back, and makes room for another one.
@@ -203,10 +205,10 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) -> Result<()> {
         let Limits { stored, stored_max, total_max } = attempt.limits;
-        let (needed, grown) = (self.keyspace.budget.needed(), self.keyspace.stored_bytes());
-        self.keyspace.rewind(attempt.start);
-        self.keyspace.commit();
-        self.keyspace.telling.script.clear();
+        let (needed, grown) = (self.state.budget().needed(), self.state.stored_bytes());
+        self.state.rewind(attempt.start);
+        self.state.commit();
+        self.state.local.script_report.clear();
         self.deliveries.truncate(attempt.deliveries);
         self.deferred.clear();
         let (shortfall, available) = match needed {
@@ -242,8 +244,8 @@ impl StateMachine {
     }
 
     /// Releases the memory that only this replica holds, as far as `bytes` more would not fit beside it.
-    pub(crate) fn release_local_memory_for(&mut self, bytes: u64, sink: &mut dyn Sink) {
-        let stored = self.keyspace.stored_bytes();
+    pub(super) fn release_local_memory_for(&mut self, bytes: u64, sink: &mut dyn Sink) {
+        let stored = self.state.stored_bytes();
         while self.holds_local_memory() && stored + bytes > self.local_limit(stored) {
             self.release_local_memory(stored + bytes, sink);
         }
@@ -252,12 +254,12 @@ impl StateMachine {
     /// Releases one kind of memory that only this replica holds, the cheapest first, because the state and a request need `bytes`.
     fn release_local_memory(&mut self, bytes: u64, sink: &mut dyn Sink) {
         let lent = self.local_limits.lent;
-        if self.keyspace.unfreed_bytes() > 0 {
-            while !self.keyspace.reclaim(usize::MAX) {}
-        } else if self.keyspace.holds_local_memory() {
+        if self.state.unfreed_bytes() > 0 {
+            while !self.state.reclaim(usize::MAX) {}
+        } else if self.state.holds_local_memory() {
             self.abandon_snapshot_for_memory();
         } else {
-            let left = sink.recall_memory(bytes + self.keyspace.room.partial_bytes);
+            let left = sink.recall_memory(bytes + self.state.gateways.partial_bytes());
             // If the node could free nothing, the request must run all the same.
             self.local_limits.lent = if left < lent { left } else { 0 };
         }
@@ -268,17 +270,17 @@ impl StateMachine {
     ///
     /// # Errors
     /// The read exceeded its budget.
-    pub(crate) fn within_read_budget<T>(
+    pub(super) fn within_read_budget<T>(
         &mut self,
         earlier: u64,
         read: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<T> {
-        let (request, held) = (Budget::clone(&self.keyspace.budget), self.keyspace.held_bytes());
-        self.keyspace.budget.start(held, held.saturating_add(self.read_bytes_max.get()));
-        self.keyspace.budget.admits(earlier as usize);
+        let (request, held) = (Budget::clone(self.state.budget()), self.state.held_bytes());
+        self.state.budget().start(held, held.saturating_add(self.read_bytes_max.get()));
+        self.state.budget().admits(earlier as usize);
         let outcome = read(self);
-        let is_exceeded = self.keyspace.budget.is_exceeded();
-        self.keyspace.budget.resume(&request);
+        let is_exceeded = self.state.budget().is_exceeded();
+        self.state.budget().resume(&request);
         if is_exceeded { Err(READ_TOO_LARGE) } else { outcome }
     }
 }

@@ -3,53 +3,46 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
+use super::Origin;
 use super::admission::REQUEST_TOO_LARGE;
 use super::{Handled, Outcome, Sink, StateMachine};
 use crate::base::canary::{Canary, is_planted};
+use crate::base::prefetch::PREFETCHED_KEYS_MAX;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::entry::{self, Body, EntryError, Parcel, Part, Request, Unblock};
-use crate::state::eviction::PART_COPIES;
-use crate::state::gateways::Dropped;
-use crate::state::permissions::Origin;
+use crate::keyspace::prefetch::Intent;
+use crate::state::gateways::{Dropped, OutOfSequence, PART_COPIES};
 use crate::state::waiters::Source;
-use crate::state::{Intent, PREFETCHED_KEYS_MAX};
 use crate::txn::Surroundings;
 
 impl StateMachine {
     /// The sequence check: exactly the next parcel of the registered incarnation applies.
-    pub(crate) fn parcel(
+    pub(super) fn parcel(
         &mut self,
         parcel: &Parcel<'_>,
         rng: &mut Rng,
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
     ) -> Result<(), EntryError> {
-        let gateway = self.gateways.get_mut(&parcel.node);
-        let gateway = gateway.filter(|gateway| gateway.state.incarnation == parcel.incarnation);
-        let Some(gateway) = gateway else {
-            self.statistics.fenced_parcels += 1;
-            return Ok(());
+        let gateway = match self.state.gateways_mut().advance(parcel) {
+            Ok(gateway) => gateway,
+            Err(why) => {
+                match why {
+                    OutOfSequence::Fenced => self.statistics.fenced_parcels += 1,
+                    OutOfSequence::Duplicate => self.statistics.duplicate_parcels += 1,
+                    OutOfSequence::Gap => self.statistics.gap_parcels += 1,
+                }
+                return Ok(());
+            }
         };
-        let again = parcel.sequence <= gateway.state.passed;
-        if again && !is_planted(Canary::ResendApplied) {
-            self.statistics.duplicate_parcels += 1;
-            return Ok(());
-        }
-        if parcel.sequence > gateway.state.passed + 1 {
-            self.statistics.gap_parcels += 1;
-            return Ok(());
-        }
-        gateway.state.passed = parcel.sequence.max(gateway.state.passed);
         let wants = sink.wants(parcel.node, parcel.incarnation);
         let has_parts = parcel.part != Part::Whole || !gateway.joined.is_empty();
         let is_kept = parcel.part != Part::Whole && gateway.dropped.is_none();
         let fits = !is_kept || self.make_room_for_part(parcel.bytes.len(), rng, surroundings, sink);
-        let gateway = self.gateways.get_mut(&parcel.node).expect("it was found above");
-        let batch = match gateway.join(parcel, fits) {
+        let batch = match self.state.gateways_mut().join(parcel, fits) {
             Ok(batch) => batch,
             Err(dropped) => {
-                self.weigh_gateways();
                 let outcome = match dropped {
                     Dropped::Expired => Outcome::TooLate,
                     Dropped::TooLarge => {
@@ -60,7 +53,7 @@ impl StateMachine {
                             by: None,
                             password: None,
                             client: entry::NODE_ITSELF,
-                            latest: self.stamp.time,
+                            latest: self.state.stamp.time,
                             body,
                         };
                         sink.running(Some(&placeholder));
@@ -78,12 +71,10 @@ impl StateMachine {
         };
         if let Cow::Owned(joined) = &batch {
             entry::check_batch(joined)?;
-            self.weigh_gateways();
-            self.keyspace.room.partial_bytes += PART_COPIES * joined.len() as u64;
         }
         self.run_batch(&batch, parcel, wants, rng, surroundings, sink);
         if has_parts {
-            self.weigh_gateways();
+            self.state.gateways_mut().update_totals();
         }
         if wants {
             sink.passed(parcel.sequence);
@@ -100,14 +91,14 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) -> bool {
         let more = PART_COPIES * bytes as u64;
-        let shortfall = self.keyspace.shortfall_of_parts(more);
+        let shortfall = self.state.shortfall_of_parts(more);
         if shortfall > 0 {
             self.evict_for_request(shortfall, shortfall, None, sink);
             self.serve_waiters(rng, surroundings, sink); // some wait only while their key exists
             self.deliver(sink);
         }
         self.release_local_memory_for(more, sink);
-        self.keyspace.shortfall_of_parts(more) == 0
+        self.state.shortfall_of_parts(more) == 0
     }
 
     /// Runs the requests of a batch, one after the other.
@@ -120,23 +111,10 @@ impl StateMachine {
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
     ) {
-        let Parcel { node, incarnation, sequence, .. } = *parcel;
-        let source = |request: &Request<'_>, position| Source {
-            node,
-            incarnation,
-            sequence,
-            position,
-            client: request.client,
-        };
-        let mut argv = Vec::new();
-        let restarted = self.statistics.requests == 0 && parcel.sequence > 1;
-        if restarted && is_planted(Canary::EntryTwice) {
-            for request in entry::decode_checked_batch(batch).flatten() {
-                let source = source(&request, 0);
-                let origin = Origin::of(&request, rng.next(), wants, source);
-                self.request(&request, origin, &mut argv, surroundings, sink);
-            }
+        if is_planted(Canary::EntryTwice) {
+            self.inject_batch_twice(batch, parcel, wants, rng, surroundings, sink);
         }
+        let mut argv = Vec::new();
         sink.begins();
         let mut requests = entry::decode_checked_batch(batch);
         let (mut next, mut positions) = (Vec::with_capacity(PREFETCHED_KEYS_MAX), 0_u32..);
@@ -150,10 +128,10 @@ impl StateMachine {
             if next.is_empty() {
                 break;
             }
-            self.keyspace.prefetch(Intent::Write, next.iter().filter_map(likely_key));
+            self.state.keyspace.prefetch(Intent::Write, next.iter().filter_map(likely_key));
             for (request, position) in next.iter().zip(&mut positions) {
                 sink.running(Some(request));
-                let source = source(request, position);
+                let source = source(parcel, request, position);
                 let origin = Origin::of(request, rng.next(), wants, source);
                 if sink.skips(request) {
                     self.skip(request); // after its seed was drawn, so that later requests keep theirs
@@ -161,12 +139,30 @@ impl StateMachine {
                 }
                 let handled = self.request(request, origin, &mut argv, surroundings, sink);
                 let handled = Some(handled).filter(|_| wants);
-                self.tell_outcome((sequence, position), request, handled, sink);
+                self.tell_outcome((parcel.sequence, position), request, handled, sink);
                 self.serve_waiters(rng, surroundings, sink);
                 self.deliver(sink);
             }
         }
         sink.running(None);
+    }
+
+    /// An injected bug: the first batch after a restart runs an extra time.
+    fn inject_batch_twice(
+        &mut self,
+        batch: &[u8],
+        parcel: &Parcel<'_>,
+        wants: bool,
+        rng: &mut Rng,
+        surroundings: &mut dyn Surroundings,
+        sink: &mut dyn Sink,
+    ) {
+        if self.statistics.requests == 0 && parcel.sequence > 1 {
+            for request in entry::decode_checked_batch(batch).flatten() {
+                let origin = Origin::of(&request, rng.next(), wants, source(parcel, &request, 0));
+                self.request(&request, origin, &mut Vec::new(), surroundings, sink);
+            }
+        }
     }
 
     /// Tells what became of a request, if that is wanted, and delivers its messages.
@@ -177,7 +173,7 @@ impl StateMachine {
         handled: Option<Handled>,
         sink: &mut dyn Sink,
     ) {
-        self.tell_touched(handled.is_some().then_some(request.client), sink);
+        self.report_touched(handled.is_some().then_some(request.client), sink);
         match handled {
             Some(Handled::Outcome(outcome)) => sink.reply(sequence, position, outcome),
             Some(Handled::Waits) => sink.blocked(sequence, position),
@@ -185,6 +181,11 @@ impl StateMachine {
         }
         self.deliver(sink);
     }
+}
+
+const fn source(parcel: &Parcel<'_>, request: &Request<'_>, position: u32) -> Source {
+    let Parcel { node, incarnation, sequence, .. } = *parcel;
+    Source { node, incarnation, sequence, position, client: request.client }
 }
 
 /// What a request probably looks up first, and in which database.

@@ -28,7 +28,7 @@ const UNBLOCKED: ReplyError = ReplyError::fixed("UNBLOCKED client unblocked via 
 
 impl StateMachine {
     /// A request has found nothing: it stands in the line from now on.
-    pub(crate) fn begin_to_wait(
+    pub(super) fn begin_to_wait(
         &mut self,
         (source, by): (Source, Option<&[u8]>),
         db: usize,
@@ -49,19 +49,19 @@ impl StateMachine {
         let mut waiter = Waiter::new(source, db, own(argv), moment(wait.until), keys, awaits);
         waiter.again = moment(wait.again);
         waiter.user = by.map(Box::from);
-        self.keyspace.add_waiter(waiter);
+        self.state.add_waiter(waiter);
         coverage::reached(Mark::Blocked);
     }
 
     /// Serves those whose keys the last request has made ready.
     #[inline]
-    pub(crate) fn serve_waiters(
+    pub(super) fn serve_waiters(
         &mut self,
         rng: &mut Rng,
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
     ) {
-        if let Some(first) = self.keyspace.next_ready() {
+        if let Some(first) = self.state.next_ready() {
             self.serve_ready_keys(first, rng, surroundings, sink);
         }
     }
@@ -77,7 +77,7 @@ impl StateMachine {
         // A retry examines all keys of a waiter. It is not repeated for each of them unless another waiter was served in between.
         let mut retried = BTreeSet::new();
         let mut first = Some(first);
-        while let Some((db, key)) = first.take().or_else(|| self.keyspace.next_ready()) {
+        while let Some((db, key)) = first.take().or_else(|| self.state.next_ready()) {
             let mut from = 0;
             while let Some((number, kind)) = self.next_to_serve(db, &key, from) {
                 if self.awaits_type(number, kind)
@@ -98,17 +98,17 @@ impl StateMachine {
         let kind = self.type_at(db, key);
         let next = match kind {
             Some(kind) if kind.is_queue() => self.next_in_line(db, key, from),
-            _ => self.keyspace.waiters.ending_with(db, key, from),
+            _ => self.state.waiters.ending_with(db, key, from),
         };
         next.map(|number| (number, kind))
     }
 
     /// Whose turn it is, of those who wait for a key from this number on.
     fn next_in_line(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
-        let waiters = &self.keyspace.waiters;
+        let waiters = &self.state.waiters;
         let is_here = |number: &u64| {
             let node = waiters.get(*number).map(|waiter| waiter.source.node);
-            let gateway = node.and_then(|node| self.gateways.get(&node));
+            let gateway = node.and_then(|node| self.state.gateways.get(node));
             let is_away = gateway.is_some_and(|gateway| gateway.away_since.is_some());
             if is_away {
                 coverage::reached(Mark::WaiterPassedOver);
@@ -122,7 +122,7 @@ impl StateMachine {
 
     /// The leader does not hear a gateway, whose waiters are passed over from now on: they would take elements that nobody gets. Or it
     /// hears it again: they are served with what has come meanwhile and is still there, in order of arrival.
-    pub(crate) fn note_away(
+    pub(super) fn note_away(
         &mut self,
         (node, incarnation): (u64, u64),
         is_away: bool,
@@ -130,16 +130,10 @@ impl StateMachine {
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
     ) {
-        let gateway = self.gateways.get_mut(&node);
-        let gateway = gateway.filter(|gateway| gateway.state.incarnation == incarnation);
-        let Some(gateway) = gateway.filter(|gateway| gateway.away_since.is_some() != is_away)
-        else {
-            return;
-        };
-        gateway.away_since = is_away.then_some(self.stamp.time);
-        if !is_away {
-            for (db, key) in self.keyspace.waiters.keys_of_node(node) {
-                self.keyspace.signal(db, &key);
+        let since = is_away.then_some(self.state.stamp.time);
+        if self.state.gateways_mut().set_away(node, incarnation, since) && !is_away {
+            for (db, key) in self.state.waiters.keys_of_node(node) {
+                self.state.signal(db, &key);
             }
             self.serve_waiters(rng, surroundings, sink);
             self.deliver(sink);
@@ -147,13 +141,13 @@ impl StateMachine {
     }
 
     fn type_at(&self, db: usize, key: &[u8]) -> Option<TypeName> {
-        let (now, seed) = (self.stamp.now(), 0);
-        View::new(&self.keyspace, db, now, now.time, seed).facts(key).map(|facts| facts.type_name)
+        let (now, seed) = (self.state.stamp.now(), 0);
+        View::new(&self.state, db, now, now.time, seed).facts(key).map(|facts| facts.type_name)
     }
 
     /// Whether a waiter waits for a key of type `kind`, or must be retried whenever one of its keys changes or disappears.
     fn awaits_type(&self, number: u64, kind: Option<TypeName>) -> bool {
-        let spec = self.keyspace.waiters.get(number).and_then(|waiter| lookup(waiter.name()));
+        let spec = self.state.waiters.get(number).and_then(|waiter| lookup(waiter.name()));
         let Some(Handler::Block { kind: wanted, awaits, .. }) = spec.map(|spec| spec.handler)
         else {
             return false;
@@ -169,7 +163,7 @@ impl StateMachine {
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
     ) -> bool {
-        let Some(waiter) = self.keyspace.waiters.get(number) else { return false };
+        let Some(waiter) = self.state.waiters.get(number) else { return false };
         let Some(spec) = lookup(waiter.name()) else { return false };
         let (source, db, words) = (waiter.source, waiter.db, waiter.argv.clone());
         let argv: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
@@ -178,8 +172,8 @@ impl StateMachine {
         let run = Run { by, spec, db, seed: rng.next(), source };
         let attempt =
             Attempt { by, node: source.node, client: source.client, context: Context::Toplevel };
-        let is_guarded = self.keyspace.is_guarded(by);
-        let outcome = match self.keyspace.permit(attempt, spec, &argv) {
+        let is_guarded = self.state.is_guarded(by);
+        let outcome = match self.state.permit(attempt, spec, &argv) {
             Err(refusal) if is_guarded => Err(refusal), // its user may have lost what it had
             _ => self
                 .atomically(None, sink, |machine, sink| {
@@ -190,12 +184,12 @@ impl StateMachine {
         let reply = match outcome {
             Ok(Blocking::Done(reply)) => reply,
             Ok(Blocking::Wait(wait)) => {
-                self.keyspace.waiters.look_again(number, moment(wait.again));
+                self.state.waiters_mut().look_again(number, moment(wait.again));
                 return false;
             }
             Err(error) => Reply::Error(error),
         };
-        self.tell_touched(
+        self.report_touched(
             sink.wants(source.node, source.incarnation).then_some(source.client),
             sink,
         );
@@ -204,20 +198,20 @@ impl StateMachine {
         if !is_planted(Canary::ServedTwice)
             || matches!(spec.handler, Handler::Block { awaits: Awaits::First, .. })
         {
-            self.keyspace.waiters.remove(number);
+            self.state.waiters_mut().remove(number);
         }
         if is_planted(Canary::WakeUpLost) {
-            while self.keyspace.next_ready().is_some() {}
+            while self.state.next_ready().is_some() {}
         }
         answer((source, spec.name.as_bytes()), Outcome::Reply(reply), sink);
         true
     }
 
     /// Those whose deadline has come are answered that nothing came.
-    pub(crate) fn time_out_waiters(&mut self, sink: &mut dyn Sink) {
-        let now = self.stamp.time.0;
+    pub(super) fn time_out_waiters(&mut self, sink: &mut dyn Sink) {
+        let now = self.state.stamp.time.0;
         while let Some((_, number)) =
-            self.keyspace.waiters.first_deadline().filter(|(deadline, _)| *deadline <= now)
+            self.state.waiters.first_deadline().filter(|(deadline, _)| *deadline <= now)
         {
             coverage::reached(Mark::WaiterTimedOut);
             self.end_waiter(number, Unblock::Timeout, sink);
@@ -225,44 +219,44 @@ impl StateMachine {
     }
 
     /// Those who look at their keys again at a time that has come may be served.
-    pub(crate) fn wake_waiters(&mut self) {
-        let now = self.stamp.time.0;
+    pub(super) fn wake_waiters(&mut self) {
+        let now = self.state.stamp.time.0;
         while let Some((_, number)) =
-            self.keyspace.waiters.first_look().filter(|(again, _)| *again <= now)
+            self.state.waiters.first_look().filter(|(again, _)| *again <= now)
         {
-            self.keyspace.waiters.look_again(number, NEVER);
-            let Some(waiter) = self.keyspace.waiters.get(number) else { continue };
+            self.state.waiters_mut().look_again(number, NEVER);
+            let Some(waiter) = self.state.waiters.get(number) else { continue };
             let (db, keys) = (waiter.db, waiter.keys().to_vec());
-            keys.iter().for_each(|key| self.keyspace.signal(db, key));
+            keys.iter().for_each(|key| self.state.signal(db, key));
         }
     }
 
     /// The numbers of the blocked requests of a client of this gateway.
-    pub(crate) fn waiters_of(&self, gateway: (u64, u64), client: u64) -> Vec<u64> {
-        let mut meant = self.keyspace.waiters.of_client(gateway.0, client);
+    pub(super) fn waiters_of(&self, gateway: (u64, u64), client: u64) -> Vec<u64> {
+        let mut meant = self.state.waiters.of_client(gateway.0, client);
         meant.retain(|number| {
-            let waiter = self.keyspace.waiters.get(*number);
+            let waiter = self.state.waiters.get(*number);
             waiter.is_some_and(|waiter| waiter.source.incarnation == gateway.1)
         });
         meant
     }
 
     /// A gateway has begun anew, or has not been heard for long: nobody hears what its waiters would get. If it lives, they are told.
-    pub(crate) fn forget_waiters(&mut self, node: u64, sink: &mut dyn Sink) {
-        let meant = self.keyspace.waiters.of_node(node);
+    pub(super) fn forget_waiters(&mut self, node: u64, sink: &mut dyn Sink) {
+        let meant = self.state.waiters.of_node(node);
         if is_planted(Canary::GhostWaiters) {
             return;
         }
         for number in meant {
             coverage::reached(Mark::WaiterForgotten);
-            if let Some(waiter) = self.keyspace.waiters.remove(number) {
+            if let Some(waiter) = self.state.waiters_mut().remove(number) {
                 answer((waiter.source, waiter.name()), Outcome::GivenUp, sink);
             }
         }
     }
 
-    pub(crate) fn end_waiter(&mut self, number: u64, how: Unblock, sink: &mut dyn Sink) {
-        let Some(waiter) = self.keyspace.waiters.remove(number) else { return };
+    pub(super) fn end_waiter(&mut self, number: u64, how: Unblock, sink: &mut dyn Sink) {
+        let Some(waiter) = self.state.waiters_mut().remove(number) else { return };
         let reply = match how {
             Unblock::Gone => return,
             Unblock::Error => Reply::Error(UNBLOCKED),
@@ -273,14 +267,14 @@ impl StateMachine {
 
     /// Requests of a gateway's incarnation that wait: (sequence, position) of each.
     pub fn waiting(&self, node: u64, incarnation: u64) -> Vec<(u64, u32)> {
-        let all = self.keyspace.waiters.iter().map(|(_, waiter)| waiter.source);
+        let all = self.state.waiters.iter().map(|(_, waiter)| waiter.source);
         let own = all.filter(|source| (source.node, source.incarnation) == (node, incarnation));
         own.map(|source| (source.sequence, source.position)).collect()
     }
 
     /// Requests that wait, of all gateways.
     pub fn waiter_count(&self) -> usize {
-        self.keyspace.waiters.len()
+        self.state.waiters.len()
     }
 }
 
@@ -302,7 +296,7 @@ fn answer((source, name): (Source, &[u8]), outcome: Outcome<'_>, sink: &mut dyn 
 }
 
 /// What a command that may wait answers where it can't.
-pub(crate) fn nothing_came(argv: &[&[u8]]) -> Reply<'static> {
+pub(super) fn nothing_came(argv: &[&[u8]]) -> Reply<'static> {
     match resolve(argv).map(|spec| spec.handler) {
         Ok(Handler::Block { nothing, .. }) => nothing.reply(),
         _ => Reply::Nil,

@@ -3,12 +3,12 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{GatewayState, StateMachine, Statistics};
+use super::{StateMachine, Statistics};
 use crate::acl::Users;
+use crate::base::key_hash::SLOTS;
 use crate::base::stamp::{Stamp, UnixMillis};
-use crate::base::xxh3::xxh3_128;
-use crate::keyspace::slot::SlotRef;
-use crate::state::Database;
+use crate::state::Replicated;
+use crate::state::gateways::GatewayState;
 use crate::state::local::stats::Lookups;
 use crate::state::pubsub::{Counts, Kind, Subscriber};
 use crate::state::settings::Settings;
@@ -41,167 +41,140 @@ pub struct Holdings {
 }
 
 impl StateMachine {
+    /// The replicated state.
+    pub const fn state(&self) -> &Replicated {
+        self.state.replicated()
+    }
+
+    /// `keyspace_hits` and `keyspace_misses` since this replica was created or restored.
+    pub const fn lookups(&self) -> Lookups {
+        self.state.local.stats.lookups()
+    }
+
     /// Index of the last entry applied.
     pub const fn applied_index(&self) -> u64 {
-        self.applied
+        self.state().applied
     }
 
     /// Stamp of the last entry applied.
     pub const fn last_stamp(&self) -> Stamp {
-        self.stamp
+        self.state().stamp
     }
 
     /// What entries mean from here on.
     pub const fn level(&self) -> u32 {
-        self.level
+        self.state().level
     }
 
     /// Whether somebody may want to hear that a read found nothing (`notify-keyspace-events` with `m`): only what is in the log is told.
     pub const fn hears_misses(&self) -> bool {
-        self.keyspace.settings().hears_misses()
+        self.state().settings().hears_misses()
     }
 
     /// The revision counter.
     pub const fn revision(&self) -> u64 {
-        self.keyspace.revision
+        self.state().revision
     }
 
     /// The number of changes of keys and function libraries since this replica was created or restored. Replicas do not agree on it.
     pub const fn changes(&self) -> u64 {
-        self.keyspace.changes
+        self.state.local.stats.changes()
     }
 
     /// How often FLUSHALL has run since this replica was created or restored, even if it was rolled back. Replicas do not agree on it.
     pub const fn flushes(&self) -> u64 {
-        self.keyspace.flushes
+        self.state.local.stats.flushes()
     }
 
     /// The cluster's identity; 0 before bootstrap.
     pub const fn cluster_id(&self) -> u128 {
-        self.cluster_id
+        self.state().cluster_id
     }
 
     /// What the state knows of a gateway.
     pub fn gateway(&self, node: u64) -> Option<GatewayState> {
-        self.gateways.get(&node).map(|gateway| gateway.state)
+        self.state.gateways.get(node).map(|gateway| gateway.state)
     }
 
     /// All gateways, by node id.
     pub fn gateways(&self) -> impl Iterator<Item = (u64, GatewayState)> {
-        self.gateways.iter().map(|(node, gateway)| (*node, gateway.state))
+        self.state.gateways.iter().map(|(node, gateway)| (node, gateway.state))
     }
 
     /// Where clients find a node, `host:port`, as it said last; none if it never said.
     pub fn announced(&self, node: u64) -> Option<&str> {
-        let gateway = self.gateways.get(&node)?;
+        let gateway = self.state.gateways.get(node)?;
         Some(&*gateway.announced).filter(|address| !address.is_empty())
     }
 
     /// The keys of a slot that live by the last stamp, `count` at the most, with the number of all of them. A cluster client
     /// means database 0.
     pub fn keys_of_slot(&self, slot: usize, count: usize) -> (Vec<&[u8]>, usize) {
-        let items = self.keyspace.databases[0].slots.get(slot).into_iter().flat_map(SlotRef::items);
-        let now = self.stamp.time.0;
+        let items =
+            (slot < SLOTS).then(|| self.state.keyspace.items(0, slot as u16)).into_iter().flatten();
+        let now = self.state.stamp.time.0;
         let live = items.filter(|item| item.record.is_live(now));
         (live.clone().take(count).map(|item| item.key).collect(), live.count())
     }
 
     /// What all nodes are set to.
     pub const fn settings(&self) -> &Settings {
-        self.keyspace.settings()
+        self.state().settings()
     }
 
     /// Who may do what, on all nodes.
     pub const fn users(&self) -> &Users {
-        &self.keyspace.acl.users
+        &self.state().users
     }
 
     /// The texts of all libraries of functions, in order of their names.
     pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
-        self.keyspace.libraries.iter().map(|library| library.text())
+        self.state.libraries()
     }
 
     /// How much a client is subscribed to.
     pub fn subscriptions_of(&self, who: Subscriber) -> Counts {
-        self.keyspace.pubsub.counts_of(who)
+        self.state.subscriptions.counts_of(who)
     }
 
     /// What a client is subscribed to, in order.
     pub fn subscriptions_named(&self, kind: Kind, who: Subscriber) -> Vec<Arc<[u8]>> {
-        self.keyspace.pubsub.names_of(kind, who)
+        self.state.subscriptions.names_of(kind, who)
     }
 
     /// How many names of a kind clients of the cluster are subscribed to.
     pub fn subscribed_names(&self, kind: Kind) -> usize {
-        self.keyspace.pubsub.count(kind)
+        self.state.subscriptions.count(kind)
     }
 
     /// The earliest deadline of any key, field or request that waits, for the tick that the leader proposes.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
-        let firsts = self.keyspace.databases.iter().filter_map(|db| db.deadlines.first());
-        let waiter = self.keyspace.waiters.next_due();
-        let fields = self.keyspace.databases.iter().filter_map(|db| db.deadlines.first_field());
+        let firsts = self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first());
+        let waiter = self.state.waiters.next_due();
+        let fields =
+            self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first_field());
         let fields = fields.map(|(deadline, _)| deadline);
         firsts.map(|deadline| deadline.at).chain(fields).chain(waiter).min().map(UnixMillis)
     }
 
     /// Order-free digest of the whole state: equal applied index means equal digest.
     pub fn digest(&self) -> u128 {
-        let mut facts = Vec::new();
-        let mut put = |number: u128| facts.extend_from_slice(&number.to_le_bytes());
-        put(u128::from(self.stamp.time.0));
-        put(u128::from(self.stamp.seed));
-        put(u128::from(self.stamp.wall_offset.0 as u64));
-        put(self.cluster_id);
-        put(u128::from(self.level));
-        put(u128::from(self.keyspace.revision));
-        put(u128::from(self.keyspace.room.exhausted_at));
-        self.keyspace.hash_key.iter().for_each(|word| put(u128::from(*word)));
-        for (db, database) in self.keyspace.databases.replicated() {
-            put(db as u128);
-            put(database.digest());
-            put(u128::from(database.swapped_at));
-            put(u128::from(database.flushed_at));
-        }
-        for (node, gateway) in &self.gateways {
-            put(u128::from(*node));
-            put(u128::from(gateway.state.incarnation));
-            put(u128::from(gateway.state.passed));
-            put(xxh3_128(gateway.announced.as_bytes()));
-            put(xxh3_128(&gateway.joined));
-            put(u128::from(gateway.flags()));
-            put(u128::from(gateway.room_bytes));
-            gateway.away_since.inspect(|since| put(u128::from(since.0)));
-            if !gateway.start_record.is_empty() {
-                put(xxh3_128(&gateway.start_record));
-            }
-        }
-        put(self.keyspace.waiters.digest());
-        put(u128::from(self.keyspace.waiters.next_number()));
-        let (loaded, evaled) = self.keyspace.scripts.names();
-        loaded.for_each(|sha| put(xxh3_128(sha)));
-        evaled.for_each(|sha| put(!xxh3_128(sha)));
-        put(self.keyspace.pubsub.digest());
-        self.keyspace.settings().values().iter().for_each(|value| put(u128::from(*value)));
-        put(xxh3_128(self.keyspace.settings().protected_keys().text().as_bytes()));
-        Some(self.users().digest()).filter(|term| *term != 0).into_iter().for_each(&mut put);
-        self.keyspace.libraries.digests().for_each(&mut put);
-        xxh3_128(&facts)
+        self.state.digest()
     }
 
     /// Keys of a database, as DBSIZE counts them.
     pub fn key_count(&self, db: usize) -> usize {
-        self.keyspace.db(db).key_count()
+        self.state.keyspace.db(db).key_count()
     }
 
     /// Figures of one database, for INFO.
     pub fn database_stats(&self, db: usize) -> DatabaseStats {
-        DatabaseStats::of(self.keyspace.db(db), self.stamp.time)
+        DatabaseStats::of(self.state.keyspace.db(db), self.state.stamp.time)
     }
 
     /// The numbers of the databases that contain keys, in order.
     pub fn databases_in_use(&self) -> impl Iterator<Item = usize> {
-        self.keyspace.databases.in_use()
+        self.state.keyspace.databases().in_use()
     }
 
     /// Counters since this replica was made or restored.
@@ -212,16 +185,16 @@ impl StateMachine {
     /// A running estimate of the work that commands have done on this replica, in script instructions. The difference between two
     /// values is the work in between. It is not part of the replicated state.
     pub fn work_instructions(&self) -> u64 {
-        self.keyspace.work.total_instructions()
+        self.state.work().total_instructions()
     }
 
     /// What the state holds beside keys and values.
     pub fn holdings(&self) -> Holdings {
-        let keys = self.keyspace.databases.iter().map(Database::key_count).sum::<usize>();
-        let (scripts, script_bytes) = self.keyspace.scripts.size();
-        let (local_scripts, local_script_bytes) = self.keyspace.local_scripts.size();
-        let (libraries, functions, library_bytes) = self.keyspace.libraries.size();
-        let (awaited_keys, timed_requests) = self.keyspace.waiters.size();
+        let keys = self.state.keyspace.key_count();
+        let (scripts, script_bytes) = self.state.scripts.size();
+        let (local_scripts, local_script_bytes) = self.state.local.scripts.size();
+        let (libraries, functions, library_bytes) = self.state.libraries.size();
+        let (awaited_keys, timed_requests) = self.state.waiters.size();
         Holdings {
             keys: keys as u64,
             overhead_bytes: keys as u64 * KEY_OVERHEAD_BYTES,
@@ -231,7 +204,7 @@ impl StateMachine {
             functions: functions as u64,
             library_bytes: library_bytes as u64,
             awaited_keys: awaited_keys as u64,
-            ending_keys: self.keyspace.waiters.ending_keys() as u64,
+            ending_keys: self.state.waiters.ending_keys() as u64,
             timed_requests: timed_requests as u64,
         }
     }
@@ -244,16 +217,16 @@ impl StateMachine {
     /// Counts anew. Replicas may do so one by one.
     pub fn reset_statistics(&mut self) {
         self.statistics = Statistics::default();
-        self.keyspace.telling.forget_lookups(Lookups::default());
+        self.state.local.stats.forget_lookups(Lookups::default());
     }
 
     /// Estimate of the bytes that are kept only because a snapshot under way has yet to write them.
     pub fn frozen_bytes(&self) -> u64 {
-        self.keyspace.frozen_bytes()
+        self.state.keyspace.frozen_bytes()
     }
 
     /// Deterministic estimate of the bytes that keys and values take.
     pub fn used_bytes(&self) -> u64 {
-        self.keyspace.used_bytes()
+        self.state.keyspace.used_bytes()
     }
 }

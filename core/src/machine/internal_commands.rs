@@ -26,7 +26,7 @@ use crate::txn::{Blocking, Surroundings};
 
 /// Effects of a request that the undo list cannot reverse. They happen once the request has committed.
 #[derive(Debug, Default)]
-pub(crate) struct Deferred {
+pub(super) struct Deferred {
     /// Blocked requests to end, by their numbers.
     unblocked: BTreeMap<u64, Unblock>,
     /// The gateway's new client address.
@@ -40,7 +40,7 @@ pub(crate) struct Deferred {
 }
 
 impl Deferred {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.unblocked.is_empty()
             && self.announced.is_none()
             && self.room_bytes.is_none()
@@ -48,14 +48,14 @@ impl Deferred {
             && self.disconnected.is_empty()
     }
 
-    pub(crate) fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         *self = Self::default();
     }
 }
 
 impl StateMachine {
     /// Runs it; none if it is nothing of that kind.
-    pub(crate) fn own_call(
+    pub(super) fn own_call(
         &mut self,
         source: Source,
         db: usize,
@@ -79,7 +79,7 @@ impl StateMachine {
             return Ok(Some(self.forget_room(node)));
         }
         if let [b"FENCEFLOOR", token] = argv {
-            self.keyspace.raise_revision(parse_int(token).map_or(0, i64::unsigned_abs));
+            self.state.raise_revision(parse_int(token).map_or(0, i64::unsigned_abs));
             return Ok(Some(Reply::Ok));
         }
         if let [USED, pairs @ ..] = argv {
@@ -97,8 +97,8 @@ impl StateMachine {
         let Some(spec) = acl::resolve(argv).or_else(|| config::resolve(argv)) else {
             return Ok(None);
         };
-        if self.keyspace.is_guarded(attempt.by)
-            && let Err(refusal) = self.keyspace.permit(attempt, spec, argv)
+        if self.state.is_guarded(attempt.by)
+            && let Err(refusal) = self.state.permit(attempt, spec, argv)
         {
             return Ok(Some(Reply::Error(refusal)));
         }
@@ -122,7 +122,7 @@ impl StateMachine {
     }
 
     /// CLIENT UNBLOCK, if whoever says it still may. That a connection is gone its gateway says, and asks nobody.
-    pub(crate) fn unblock_by(
+    pub(super) fn unblock_by(
         &mut self,
         attempt: Attempt<'_>,
         source: Source,
@@ -130,9 +130,9 @@ impl StateMachine {
         how: Unblock,
     ) -> Reply<'static> {
         if how != Unblock::Gone
-            && self.keyspace.is_guarded(attempt.by)
+            && self.state.is_guarded(attempt.by)
             && let Err(refusal) =
-                self.keyspace.permit(attempt, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
+                self.state.permit(attempt, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
         {
             return Reply::Error(refusal);
         }
@@ -146,7 +146,7 @@ impl StateMachine {
 
     /// Where clients find the gateway from now on, and how much its node can hold, if it says so.
     fn announce(&mut self, argv: &[&[u8]]) {
-        let (pairs, _) = argv.get(2..).unwrap_or_default().as_chunks::<2>();
+        let (pairs, _) = argv[2..].as_chunks::<2>();
         let told =
             |name: &[u8]| pairs.iter().find(|[own, _]| *own == name).map(|[_, value]| *value);
         if let Some(address) = told(ANNOUNCED) {
@@ -159,7 +159,7 @@ impl StateMachine {
 
     /// Carries out the deferred effects of a request from `source` that has committed.
     #[cold]
-    pub(crate) fn run_deferred(&mut self, source: Source, sink: &mut dyn Sink) {
+    pub(super) fn run_deferred(&mut self, source: Source, sink: &mut dyn Sink) {
         let Deferred { unblocked, announced, room_bytes, start_config, disconnected } =
             core::mem::take(&mut self.deferred);
         if let Some(config) = start_config {
@@ -169,13 +169,11 @@ impl StateMachine {
             disconnected.into_iter().for_each(|user| sink.user_disconnected(user));
         }
         unblocked.into_iter().for_each(|(number, how)| self.end_waiter(number, how, sink));
-        let Some(gateway) = self.gateways.get_mut(&source.node) else { return };
         if let Some(address) = announced {
-            gateway.announced = address;
+            self.state.gateways_mut().announce(source.node, address);
         }
         if let Some(bytes) = room_bytes {
-            gateway.room_bytes = bytes;
-            self.weigh_gateways();
+            self.state.gateways_mut().set_room(source.node, bytes);
         }
     }
 }

@@ -9,7 +9,6 @@ use crate::base::error::ReplyError;
 use crate::commands::resolve;
 use crate::entry::{Body, Call, NODE_ITSELF, Request};
 use crate::spec::CommandSpec;
-use crate::state::gateways::Gateway;
 
 const TRANSACTION_ABORTED: ReplyError = ReplyError::fixed(
     "EXECABORT Transaction discarded because of: NOREPLICAS Not enough good replicas to write.",
@@ -23,26 +22,21 @@ impl StateMachine {
     /// need no replicas.
     #[inline]
     pub fn good_replicas(&self) -> Option<u64> {
-        let (_, lag_seconds) = self.settings().min_replicas()?;
-        let is_good = |gateway: &&Gateway| {
-            let lag_ms = gateway.away_since.map(|since| self.stamp.time.0.saturating_sub(since.0));
-            lag_ms.is_none_or(|lag_ms| lag_ms <= lag_seconds * 1000)
-        };
-        Some((self.gateways.values().filter(is_good).count() as u64).saturating_sub(1))
+        self.state.good_replicas()
     }
 
     /// Whether there are fewer good replicas than `min-replicas-to-write` demands.
     #[inline]
     pub fn lacks_replicas(&self) -> bool {
-        self.settings().min_replicas().is_some_and(|(count, _)| self.good_replicas() < Some(count))
+        self.state.has_too_few_replicas()
     }
 
     /// Returns the error for a request that writes while replicas are lacking, and notes for its scripts whether they may write.
     #[inline]
-    pub(crate) fn check_replicas(&mut self, request: &Request<'_>) -> Option<ReplyError> {
+    pub(super) fn check_replicas(&mut self, request: &Request<'_>) -> Option<ReplyError> {
         // An import runs before the node serves, when it cannot have replicas yet.
-        self.keyspace.lacks_replicas = self.lacks_replicas() && request.client != NODE_ITSELF;
-        if self.keyspace.lacks_replicas { refusal(&request.body) } else { None }
+        self.state.check_replicas(request.client == NODE_ITSELF);
+        if self.state.lacks_replicas() { refusal(&request.body) } else { None }
     }
 }
 

@@ -1,57 +1,56 @@
-//! Applies log entries and answers reads: requests, transactions, blocking commands and internal commands.
+//! [`StateMachine`]: `apply` takes the next entry of the log, and `read` answers from the applied state. Nothing else changes the state,
+//! so the same log gives the same state and the same replies on every replica.
 //!
-//! The state machine: `apply` takes the next entry of the log, `read` answers from what was applied. Nothing else
-//! changes state. Same log, same state, same replies, on every replica. Laws: tests/laws.rs.
+//! An entry first expires the keys and the blocked requests that are due at its stamp. Then each proposal passes its gateway's sequence
+//! check (`apply.rs`), and each of its requests runs (`request.rs`) as one unit that commits or is rolled back (`admission.rs`). After
+//! each request, the blocked requests whose keys it has made ready are served (`blocking.rs`). All results go to a [`Sink`].
 
 mod admission;
 mod apply;
 mod blocking;
+mod eviction;
 pub mod inspect;
 mod internal_commands;
+mod maintenance;
 mod min_replicas;
 mod no_op;
 mod recovery;
+mod reports;
 mod request;
 pub mod script_reads;
 pub mod start_config;
 mod transaction_budget;
 
-use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::Cell;
+
+pub use reports::Ran;
 
 use admission::{LocalLimits, READ_TOO_LARGE};
 use internal_commands::Deferred;
 
-use crate::acl::{Changed, Denial, Users};
+use crate::acl::{Attempt, Changed, Context, Denial, Users};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::commands::{TABLE, resolve};
-use crate::entry::{
-    self, By, EntryError, FIRST_LEVEL, Op, Parcel, Part, Request, SEMANTICS_LEVEL, Watched,
-};
-use crate::snapshot::{Encoding, Restoring, SnapshotError};
+use crate::entry::{self, By, EntryError, Op, Parcel, Part, Request, SEMANTICS_LEVEL, Watched};
+use crate::keyspace::prefetch::Intent;
+use crate::snapshot::Encoding;
 use crate::spec::CommandSpec;
 use crate::spec::args::Args;
-use crate::state::gateways::Gateway;
-use crate::state::local::stats::Ran;
+use crate::state::State;
 use crate::state::local::tracking::Touched;
-use crate::state::permissions::check_first_state;
 use crate::state::pubsub::{Delivery, Subscriber};
-use crate::state::scrub::{Decay, Scrub};
+use crate::state::scrub::Scrub;
+use crate::state::settings::Settings;
 use crate::state::waiters::Source;
-use crate::state::{Intent, Keyspace};
 use crate::txn::{Handler, ReadHandler, Surroundings, View, temporary_bytes};
-use crate::types::value::NEVER;
 
 /// Due keys deleted per entry at the most; those left are logically absent and go with the next entries.
 const EXPIRED_PER_ENTRY_MAX: usize = 1000;
-/// Capacity for messages that is kept between requests.
-const DELIVERIES_KEPT: usize = 1024;
 /// A read of just a name and a key, such as GET, is not charged for its arguments, because it does not copy them.
 const UNCHARGED_ARGUMENTS_MAX: usize = 2;
 
@@ -149,15 +148,6 @@ pub enum WatchOutcome {
     AwaitStamp(UnixMillis),
 }
 
-/// What the state knows of a gateway.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct GatewayState {
-    /// The highest incarnation ever registered.
-    pub incarnation: u64,
-    /// The last parcel applied of it; 0 = none.
-    pub passed: u64,
-}
-
 /// Counters since this replica was made or restored. Not part of the digest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Statistics {
@@ -189,43 +179,63 @@ pub struct Statistics {
 
 /// A command that is to run, and for whom.
 #[derive(Clone, Copy)]
-pub(crate) struct Run<'a> {
-    pub(crate) by: Option<By<'a>>,
-    pub(crate) spec: &'static CommandSpec<Handler>,
-    pub(crate) db: usize,
-    pub(crate) seed: u64,
-    pub(crate) source: Source,
+struct Run<'a> {
+    by: Option<By<'a>>,
+    spec: &'static CommandSpec<Handler>,
+    db: usize,
+    seed: u64,
+    source: Source,
+}
+
+/// The context that a command inherits from its request.
+#[derive(Clone, Copy, Debug)]
+struct Origin<'a> {
+    by: Option<By<'a>>,
+    context: Context,
+    seed: u64,
+    /// Whether this node answers it.
+    wanted: bool,
+    source: Source,
+}
+
+impl<'a> Origin<'a> {
+    const fn of(request: &Request<'a>, seed: u64, wanted: bool, source: Source) -> Self {
+        Self { by: request.by, context: Context::Toplevel, seed, wanted, source }
+    }
+
+    const fn attempt(&self) -> Attempt<'a> {
+        Attempt {
+            by: self.by,
+            node: self.source.node,
+            client: self.source.client,
+            context: self.context,
+        }
+    }
 }
 
 /// What became of a request in the step in which it came.
-pub(crate) enum Handled {
+enum Handled {
     Outcome(Outcome<'static>),
     /// It waits for a key.
     Waits,
 }
 
-/// See the file's head.
+/// Applies log entries to a [`State`], and answers reads from it. All its other fields are local to this node.
 #[derive(Debug)]
 pub struct StateMachine {
-    pub(crate) applied: u64,
-    pub(crate) stamp: Stamp,
-    pub(crate) cluster_id: u128,
-    /// What entries mean from here on.
-    pub(crate) level: u32,
-    /// The highest level that is known here.
-    pub(crate) known_level: u32,
-    pub(crate) keyspace: Keyspace,
-    pub(crate) gateways: BTreeMap<u64, Gateway>,
-    pub(crate) statistics: Statistics,
+    state: State,
+    /// The highest semantics level that this release knows.
+    known_level: u32,
+    statistics: Statistics,
     /// Messages that the request being applied has published, for the clients of wanted gateways.
-    pub(crate) deliveries: Vec<Delivery>,
+    deliveries: Vec<Delivery>,
     /// Effects of the running request that cannot be undone, and so happen after it has committed.
-    pub(crate) deferred: Deferred,
-    pub(crate) local_limits: LocalLimits,
+    deferred: Deferred,
+    local_limits: LocalLimits,
     /// Bytes that a read may allocate on this node.
-    pub(crate) read_bytes_max: Cell<u64>,
+    read_bytes_max: Cell<u64>,
     /// The total of the budget when the last request or read began.
-    pub(crate) charged_from: Cell<u64>,
+    charged_from: Cell<u64>,
     /// Set when an entry failed half-way.
     failed: Option<EntryError>,
     /// A snapshot that is being written between entries.
@@ -239,17 +249,11 @@ impl Default for StateMachine {
     }
 }
 
-impl StateMachine {
-    /// Empty, at index 0. The hash key comes with the bootstrap operation.
-    pub fn new() -> Self {
+impl From<State> for StateMachine {
+    fn from(state: State) -> Self {
         Self {
-            applied: 0,
-            stamp: Stamp::default(),
-            cluster_id: 0,
-            level: FIRST_LEVEL,
+            state,
             known_level: SEMANTICS_LEVEL,
-            keyspace: Keyspace::new(),
-            gateways: BTreeMap::new(),
             statistics: Statistics::default(),
             deliveries: Vec::new(),
             deferred: Deferred::default(),
@@ -260,6 +264,13 @@ impl StateMachine {
             encoding: None,
             scrub: Scrub::default(),
         }
+    }
+}
+
+impl StateMachine {
+    /// An empty machine at index 0. The hash key comes with the bootstrap operation.
+    pub fn new() -> Self {
+        Self::from(State::default())
     }
 
     /// Applies the next entry. An empty payload is raft's own.
@@ -274,12 +285,12 @@ impl StateMachine {
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
     ) -> Result<Applied, EntryError> {
-        if index != self.applied + 1 {
-            return Err(EntryError::OutOfOrder { expected: self.applied + 1, found: index });
+        if index != self.state.applied + 1 {
+            return Err(EntryError::OutOfOrder { expected: self.state.applied + 1, found: index });
         }
         if payload.is_empty() {
-            self.applied = index;
-            return Ok(Applied { index, stamp: self.stamp });
+            self.state.end_entry(index);
+            return Ok(Applied { index, stamp: self.state.stamp });
         }
         if let Some(error) = self.failed {
             return Err(error);
@@ -293,24 +304,8 @@ impl StateMachine {
                 _ => {}
             }
         }
-        // Time never runs back, and never reaches the number that stands for "no deadline".
-        let time = stamp.time.max(self.stamp.time).min(UnixMillis(NEVER - 1));
-        self.stamp = Stamp { time, ..stamp };
-        self.keyspace.accesses.tell_time(time.0);
-        self.keyspace.forget_exhaustion();
-        let expired_max = self.keyspace.notifiable_keys().clamp(1, EXPIRED_PER_ENTRY_MAX);
-        let due = if is_planted(Canary::KeysExpireByWallTime) { stamp.wall_ms() } else { time.0 };
-        let expired = self.keyspace.expire_due(due, expired_max);
-        self.statistics.expired_keys += expired as u64;
-        let left = expired_max - expired;
-        let ended = self.keyspace.end_due_fields(self.stamp.time.0, left);
-        self.statistics.expired_fields += ended as u64;
-        self.tell_touched(None, sink);
-        if self.keyspace.pubsub.has_published() || self.keyspace.pubsub.has_missed() {
-            self.keyspace.commit();
-            self.gather_deliveries(sink);
-            self.deliver(sink);
-        }
+        self.state.begin_entry(stamp);
+        self.expire_keys(stamp, sink);
         self.time_out_waiters(sink);
         self.wake_waiters();
         let mut rng = Rng::seeded(stamp.seed);
@@ -320,7 +315,7 @@ impl StateMachine {
             match op {
                 Op::Bootstrap { cluster_id, hash_key, settings, users } => {
                     self.bootstrap(cluster_id, hash_key, settings, users);
-                    self.tell_of_users(sink);
+                    self.report_users(sink);
                 }
                 Op::Register { node, incarnation, announced } => {
                     self.register(node, incarnation, announced, sink);
@@ -330,7 +325,7 @@ impl StateMachine {
                     self.note_away((node, incarnation), is_away, &mut rng, surroundings, sink);
                 }
                 Op::Tick => {}
-                Op::Level(level) => self.level = self.level.max(level),
+                Op::Level(level) => self.state.raise_level(level),
                 Op::Parcel(parcel) => {
                     if let Err(error) = self.parcel(&parcel, &mut rng, surroundings, sink) {
                         self.failed = Some(error);
@@ -339,8 +334,25 @@ impl StateMachine {
                 }
             }
         }
-        self.applied = index;
-        Ok(Applied { index, stamp: self.stamp })
+        self.state.end_entry(index);
+        Ok(Applied { index, stamp: self.state.stamp })
+    }
+
+    /// Deletes the keys and the fields that are due at the start of an entry.
+    fn expire_keys(&mut self, stamp: Stamp, sink: &mut dyn Sink) {
+        let now = self.state.stamp.time.0;
+        let expired_max = self.state.notifiable_keys().clamp(1, EXPIRED_PER_ENTRY_MAX);
+        let due = if is_planted(Canary::KeysExpireByWallTime) { stamp.wall_ms() } else { now };
+        let expired = self.state.expire_due(due, expired_max);
+        self.statistics.expired_keys += expired as u64;
+        self.statistics.expired_fields +=
+            self.state.end_due_fields(now, expired_max - expired) as u64;
+        self.report_touched(None, sink);
+        if self.state.has_published() || self.state.has_missed() {
+            self.state.commit();
+            self.gather_deliveries(sink);
+            self.deliver(sink);
+        }
     }
 
     /// Makes this the machine of a release that knows levels up to this one, as the simulator's releases are.
@@ -349,7 +361,7 @@ impl StateMachine {
     /// The state is of a later level: this release can't go on with it.
     pub fn of_release(mut self, known_level: u32) -> Result<Self, EntryError> {
         self.known_level = known_level;
-        self.check_level(self.level)?;
+        self.check_level(self.state.level)?;
         Ok(self)
     }
 
@@ -362,39 +374,29 @@ impl StateMachine {
     /// A planted bug: keys end by whatever clock the caller has.
     #[cfg(feature = "canaries")]
     pub fn expire_by_local_clock(&mut self, now: UnixMillis) {
-        self.keyspace.expire_due(now.0, EXPIRED_PER_ENTRY_MAX);
+        self.state.expire_due(now.0, EXPIRED_PER_ENTRY_MAX);
     }
 
     /// A cluster is founded once; its identity is never 0.
     fn bootstrap(&mut self, cluster_id: u128, hash_key: [u64; 2], settings: &[u8], users: &[u8]) {
-        if self.cluster_id == 0 && cluster_id != 0 {
-            self.cluster_id = cluster_id;
-            self.keyspace.begin_anew(self.stamp.time);
-            self.keyspace.set_hash_key(hash_key);
-            let mut first = self.keyspace.settings().clone();
+        if self.state.cluster_id == 0 && cluster_id != 0 {
+            self.state.bootstrap(cluster_id, hash_key);
+            let mut first = self.state.settings().clone();
             first.read(settings);
-            self.keyspace.configure(first);
-            let users = Users::read(users, &TABLE).unwrap_or_default();
-            users.iter().for_each(|(name, user)| self.keyspace.put_user(name, Some(user.clone())));
-            self.keyspace.commit();
+            self.state.configure(first);
+            let users = Users::read(users, &TABLE).expect("`check_first_state` has read them");
+            users.iter().for_each(|(name, user)| self.state.put_user(name, Some(user.clone())));
+            self.state.commit();
         }
     }
 
     /// The state keeps, per node id for ever, the highest incarnation.
     fn register(&mut self, node: u64, incarnation: u64, announced: &str, sink: &mut dyn Sink) {
-        let known = self.gateways.get(&node).map_or(0, |gateway| gateway.state.incarnation);
-        if incarnation > known {
-            self.keyspace.begin_anew(self.stamp.time);
-            let state = GatewayState { incarnation, passed: 0 };
-            let old = self.gateways.remove(&node);
-            let (room_bytes, start_record) =
-                old.map(|old| (old.room_bytes, old.start_record)).unwrap_or_default();
-            let gateway = Gateway::new(state, String::from(announced));
-            self.gateways.insert(node, Gateway { room_bytes, start_record, ..gateway });
-            self.weigh_gateways();
+        if self.state.gateways_mut().register(node, incarnation, announced) {
+            self.state.raise_revision_to_log_time();
             self.forget_waiters(node, sink);
             if !is_planted(Canary::SubscriptionsOutlive) {
-                self.keyspace.pubsub.remove_node(node); // its clients were those of an earlier incarnation
+                self.state.unsubscribe_node(node); // its clients were those of an earlier incarnation
             }
         }
     }
@@ -402,63 +404,13 @@ impl StateMachine {
     /// The leader has not heard a gateway for too long: nothing is kept for its clients. If it lives all the same it goes on with its
     /// numbers, and what it has sent meanwhile counts.
     fn retire(&mut self, node: u64, incarnation: u64, sink: &mut dyn Sink) {
-        let gateway = self.gateways.get_mut(&node);
-        let Some(gateway) = gateway.filter(|gateway| gateway.state.incarnation == incarnation)
-        else {
+        if !self.state.gateways_mut().expire_session(node, incarnation) {
             return;
-        };
-        gateway.drop_parts();
-
-        self.weigh_gateways();
+        }
         self.forget_waiters(node, sink);
-        let gone = self.keyspace.pubsub.remove_node(node);
+        let gone = self.state.unsubscribe_node(node);
         if sink.wants(node, incarnation) {
             gone.into_iter().for_each(|subscriber| sink.cut_off(subscriber));
-        }
-    }
-
-    /// Messages of a command that stands: for those of this node's clients who are subscribed just now.
-    pub(crate) fn gather_deliveries(&mut self, sink: &dyn Sink) {
-        let wanted = |(node, gateway): (&u64, &Gateway)| {
-            sink.wants(*node, gateway.state.incarnation).then_some(*node)
-        };
-        let nodes: Vec<u64> = self.gateways.iter().filter_map(wanted).collect();
-        self.keyspace.pubsub.deliver(&nodes, &mut self.deliveries);
-    }
-
-    #[inline]
-    pub(crate) fn deliver(&mut self, sink: &mut dyn Sink) {
-        let has_news = self.keyspace.acl.has_news() || self.keyspace.pubsub.has_missed();
-        if !self.deliveries.is_empty() || has_news {
-            self.deliver_all(sink);
-        }
-    }
-
-    #[inline(never)]
-    fn deliver_all(&mut self, sink: &mut dyn Sink) {
-        self.tell_of_users(sink);
-        let is_some = self.applied.is_multiple_of(5); // of a planted bug
-        if is_planted(Canary::MessagesTurned) {
-            self.deliveries.reverse();
-        }
-        for delivery in self.deliveries.drain(..) {
-            if is_some && is_planted(Canary::MessageSkipped) {
-                continue;
-            }
-            let (node, message) = (delivery.node, delivery.message());
-            for client in delivery.clients.iter().copied() {
-                if is_some && is_planted(Canary::MessageTwice) {
-                    sink.message(Subscriber { node, client }, &message);
-                }
-                sink.message(Subscriber { node, client }, &message);
-            }
-        }
-        self.deliveries.shrink_to(DELIVERIES_KEPT);
-        for subscriber in self.keyspace.pubsub.take_missed() {
-            let gateway = self.gateway(subscriber.node);
-            if gateway.is_some_and(|gateway| sink.wants(subscriber.node, gateway.incarnation)) {
-                sink.cut_off(subscriber);
-            }
         }
     }
 
@@ -467,7 +419,7 @@ impl StateMachine {
     /// These keys, each of its database, are probably read next, in this order: the first `PREFETCHED_KEYS_MAX` are found sooner then.
     /// Changes no answer.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = (usize, &'k [u8])>) {
-        self.keyspace.prefetch(Intent::Read, keys);
+        self.state.keyspace.prefetch(Intent::Read, keys);
     }
 
     /// Serves a read-only command. `clock` is log time by the node's estimate.
@@ -511,9 +463,9 @@ impl StateMachine {
         if budget.is_exceeded() {
             return ReadOutcome::Reply(Reply::Error(READ_TOO_LARGE));
         }
-        match self.overdue() {
+        match self.state.local.overdue() {
             Some(at) => {
-                self.keyspace.telling.forget_lookups(lookups); // it looks again
+                self.state.local.stats.forget_lookups(lookups); // it looks again
                 ReadOutcome::AwaitStamp(at)
             }
             None => ReadOutcome::Reply(reply),
@@ -523,90 +475,29 @@ impl StateMachine {
     /// WATCH: the precondition that EXEC will carry.
     pub fn watch(&self, db: usize, key: &[u8], clock: UnixMillis) -> WatchOutcome {
         let present = self.view(db, clock, 0).facts(key).is_some();
-        match self.overdue() {
+        match self.state.local.overdue() {
             Some(at) => WatchOutcome::AwaitStamp(at),
             None => WatchOutcome::Token(Watched {
                 db: db as u16,
                 present,
-                revision: self.keyspace.revision,
+                revision: self.state.revision,
                 key: key.to_vec(),
             }),
         }
     }
 
-    pub(crate) fn view(&self, db: usize, clock: UnixMillis, seed: u64) -> View<'_> {
-        self.keyspace.overdue.set(0);
-        self.keyspace.accesses.tell_time(clock.0);
-        View::new(&self.keyspace, db, self.stamp.now(), clock, seed)
+    fn view(&self, db: usize, clock: UnixMillis, seed: u64) -> View<'_> {
+        self.state.local.begin_read(clock);
+        View::new(&self.state, db, self.state.stamp.now(), clock, seed)
     }
+}
 
-    pub(crate) fn overdue(&self) -> Option<UnixMillis> {
-        Some(self.keyspace.overdue.get()).filter(|at| *at > 0).map(UnixMillis)
+/// Checks that this release understands the settings and the users of a bootstrap operation.
+fn check_first_state(settings: &[u8], users: &[u8]) -> Result<(), EntryError> {
+    if !Settings::default().read(settings) {
+        return Err(EntryError::Malformed("a setting of another release"));
     }
-
-    // ---- snapshots and scrub -----------------------------------------------------------------------------------
-
-    /// Begins a snapshot of the state as it is now, to be written with [`Self::step_snapshot`] while the state moves on; one that was under
-    /// way is given up. Answers its index.
-    pub fn begin_snapshot(&mut self) -> u64 {
-        self.encoding = Some(Encoding::new(self));
-        self.keyspace.freeze();
-        self.renew_snapshot_allowance();
-        self.applied
-    }
-
-    /// The next `budget` bytes (about; 256 KiB and a key at the most, but that the first have what has come of batches in parts) of the
-    /// snapshot under way, and whether they are the last. None if no snapshot is under way, or if it was abandoned to free memory.
-    ///
-    /// # Errors
-    /// What was written down is not what memory has to hold. The snapshot is given up, and its last bytes never come.
-    pub fn step_snapshot(&mut self, budget: usize) -> Option<Result<(Vec<u8>, bool), Decay>> {
-        if self.keyspace.has_snapshot_overflowed() {
-            self.abandon_snapshot_for_memory();
-        }
-        let step = self.encoding.as_mut()?.step_frozen(&mut self.keyspace, budget);
-        match step {
-            Err(_) => self.abandon_snapshot(),
-            Ok((_, true)) => {
-                self.encoding = None;
-                self.local_limits.note_snapshot_written();
-            }
-            Ok(_) => self.renew_snapshot_allowance(),
-        }
-        Some(step)
-    }
-
-    /// Gives up the snapshot under way, if there is one.
-    pub fn abandon_snapshot(&mut self) {
-        self.encoding = None;
-        self.keyspace.thaw();
-    }
-
-    /// Writes the whole state as a snapshot at once, in chunks (see `snapshot`).
-    pub fn snapshot(&self, emit: &mut dyn FnMut(Vec<u8>)) {
-        crate::snapshot::encode(self, emit);
-    }
-
-    /// Compares the next `budget` bytes (about) of what memory holds with what was written to it, round after round; true at the end
-    /// of one.
-    ///
-    /// # Errors
-    /// They differ.
-    pub fn step_scrub(&mut self, budget: usize) -> Result<bool, Decay> {
-        self.scrub.step(&self.keyspace, budget)
-    }
-
-    /// Reads a snapshot at once; see [`Restoring`].
-    ///
-    /// # Errors
-    /// The bytes are no snapshot, are damaged, or do not make the state that they promise.
-    pub fn restore(
-        chunks: &mut dyn Iterator<Item = &[u8]>,
-    ) -> core::result::Result<Self, SnapshotError> {
-        let mut restoring = Restoring::default();
-        for chunk in chunks {
-            restoring.feed(chunk)?;
-        }
-        restoring.finish()
-    }
+    Users::read(users, &TABLE)
+        .map(drop)
+        .ok_or(EntryError::Malformed("an ACL rule of another release"))
 }

@@ -18,16 +18,16 @@ impl StateMachine {
         argv: &[&[u8]],
         clock: UnixMillis,
     ) -> Option<Reply<'static>> {
-        let (lookups, accesses) = (self.lookups(), &self.keyspace.accesses);
+        let (lookups, lru) = (self.lookups(), &self.state.local.lru);
         let look = || no_op(&self.view(db, clock, 0), Args::new(argv));
         // A use of its keys counts once: where it is applied, or else here.
-        let was_blind = accesses.is_blind.replace(true);
-        let reply = look().filter(|_| self.overdue().is_none());
-        accesses.is_blind.set(was_blind);
-        if reply.is_some() && accesses.is_on() {
+        let was_blind = lru.set_no_touch(true);
+        let reply = look().filter(|_| self.state.local.overdue().is_none());
+        lru.set_no_touch(was_blind);
+        if reply.is_some() && lru.is_on() {
             look();
         }
-        self.keyspace.telling.forget_lookups(lookups); // those of writes are neither hits nor misses
+        self.state.local.stats.forget_lookups(lookups); // those of writes are neither hits nor misses
         reply
     }
 }

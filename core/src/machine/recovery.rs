@@ -11,17 +11,18 @@ impl StateMachine {
     /// Accounts for a request that [`Sink::skips`] leaves out. Later `WATCH` preconditions and `FENCED` commands in the log name
     /// revisions, so each skipped write still uses up the revision that it would have got.
     #[cold]
-    pub(crate) fn skip(&mut self, request: &Request<'_>) {
+    pub(super) fn skip(&mut self, request: &Request<'_>) {
         let is_write = |call: &Call<'_>| {
             let mut argv = Vec::new();
             call.argv_into(&mut argv);
             resolve(&argv).is_ok_and(|spec| spec.handler.reader(&argv).is_none())
         };
-        self.keyspace.revision += match &request.body {
+        let writes = match &request.body {
             Body::Command(call) => u64::from(is_write(call)),
             Body::Transaction(transaction) => transaction.calls().filter(is_write).count() as u64,
             Body::Unblock { .. } => 0,
         };
+        self.state.skip_revisions(writes);
     }
 
     /// Turns this state into the first state of a new cluster. Keys, scripts, functions, users and settings stay. The old members go,
@@ -35,16 +36,10 @@ impl StateMachine {
         newest_stamp: Stamp,
         sink: &mut dyn Sink,
     ) {
-        for node in core::mem::take(&mut self.gateways).into_keys() {
+        for node in self.state.gateways_mut().clear() {
             self.forget_waiters(node, sink);
-            self.keyspace.pubsub.remove_node(node);
+            self.state.unsubscribe_node(node);
         }
-        self.weigh_gateways();
-        self.cluster_id = cluster_id;
-        if newest_stamp.time >= self.stamp.time {
-            self.stamp = Stamp { seed: self.stamp.seed, ..newest_stamp };
-        }
-        self.stamp.time = self.stamp.time.plus(1);
-        self.keyspace.begin_anew(self.stamp.time);
+        self.state.move_to_cluster(cluster_id, newest_stamp);
     }
 }

@@ -2,9 +2,10 @@
 
 use alloc::vec::Vec;
 
+use super::Origin;
 use super::admission::{Aborted, READ_PANICKED};
 use super::blocking::nothing_came;
-use super::script_reads::ScriptRead;
+use super::script_reads::{ScriptRead, is_logged_read};
 use super::transaction_budget::TransactionBudget;
 use super::{Handled, Outcome, Run, Sink, StateMachine};
 use crate::acl::Context;
@@ -16,13 +17,12 @@ use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::commands::{CALLABLE, resolve};
 use crate::entry::{self, Body, Call, Request, Transaction};
-use crate::state::permissions::Origin;
 use crate::state::pubsub::Subscriber;
 use crate::state::waiters::Waiter;
 use crate::txn::{Blocking, Handler, Surroundings, Txn};
 
 impl StateMachine {
-    pub(crate) fn request<'e>(
+    pub(super) fn request<'e>(
         &mut self,
         request: &Request<'e>,
         origin: Origin<'_>,
@@ -30,12 +30,12 @@ impl StateMachine {
         surroundings: &mut dyn Surroundings,
         sink: &mut dyn Sink,
     ) -> Handled {
-        if self.stamp.time > request.latest && !is_planted(Canary::LatestIgnored) {
+        if self.state.stamp.time > request.latest && !is_planted(Canary::LatestIgnored) {
             self.statistics.too_late += 1;
             coverage::reached(Mark::TooLate);
             return Handled::Outcome(Outcome::TooLate);
         }
-        if self.has_revoked_password(request) {
+        if self.state.has_revoked_password(request) {
             let error = ReplyError::fixed("NOAUTH Authentication required.");
             return Handled::Outcome(Outcome::Reply(Reply::Error(error)));
         }
@@ -100,7 +100,7 @@ impl StateMachine {
         match self.call(call, origin, argv, &mut 0, surroundings, sink)? {
             Blocking::Done(reply) => Ok(Some(reply)),
             Blocking::Wait(wait) => {
-                if self.keyspace.budget.admits(Waiter::bytes_max(argv)) {
+                if self.state.budget().admits(Waiter::bytes_max(argv)) {
                     let by = origin.by.map(|by| by.user);
                     self.begin_to_wait((origin.source, by), usize::from(call.db), argv, &wait);
                 }
@@ -129,14 +129,14 @@ impl StateMachine {
         }
         let mut rng = Rng::seeded(origin.seed);
         let (mut replies, mut read_bytes) = (Vec::new(), 0);
-        let mut work = TransactionBudget::new(*transaction, self.keyspace.settings());
+        let mut work = TransactionBudget::new(*transaction, self.state.settings());
         for call in transaction.calls() {
-            if !self.keyspace.budget.admits(REPLY_BYTES) {
+            if !self.state.budget().admits(REPLY_BYTES) {
                 break;
             }
             // Every command draws its seed, because only some replicas refuse a read.
             let origin = Origin { seed: rng.next(), context: Context::Multi, ..origin };
-            if let Some(refusal) = work.admit(&self.keyspace, &call)? {
+            if let Some(refusal) = work.admit(&self.state, &call)? {
                 replies.extend(origin.wanted.then_some(Reply::Error(refusal)));
                 continue;
             }
@@ -145,7 +145,7 @@ impl StateMachine {
                 Blocking::Done(reply) => reply,
                 Blocking::Wait(_) => nothing_came(argv),
             };
-            work.charge(&self.keyspace, argv, &reply);
+            work.charge(&self.state, argv, &reply);
             if origin.wanted {
                 replies.push(reply);
             }
@@ -161,11 +161,11 @@ impl StateMachine {
         argv: &mut Vec<&'e [u8]>,
     ) -> bool {
         // Only a request that arrived in parts can have very many arguments.
-        if self.keyspace.room.partial_bytes == 0 {
+        if self.state.gateways.partial_bytes() == 0 {
             return true;
         }
         let count = calls.map(|call| call.arguments().count()).max().unwrap_or(0);
-        let fits = self.keyspace.budget.admits(count * size_of::<&[u8]>());
+        let fits = self.state.budget().admits(count * size_of::<&[u8]>());
         if fits {
             argv.clear();
             argv.reserve_exact(count);
@@ -175,18 +175,18 @@ impl StateMachine {
 
     /// Whether a watched key has not changed since `revision`.
     fn holds(&self, db: usize, key: &[u8], present: bool, revision: u64) -> bool {
-        if self.keyspace.db(db).swapped_at > revision {
+        if self.state.keyspace.db(db).swapped_at() > revision {
             return false;
         }
-        if !present && self.keyspace.was_there_since(db, key, revision) {
+        if !present && self.state.was_there_since(db, key, revision) {
             return false;
         }
-        let Some(place) = self.keyspace.find(db, key) else {
+        let Some(place) = self.state.keyspace.find(db, key) else {
             return !present || is_planted(Canary::WatchMissesExpiry);
         };
         // A key that is due and not yet deleted is missing; made after the watch, it was a change all the same.
-        let record = self.keyspace.item(place).record;
-        let now = self.stamp.time.0;
+        let record = self.state.keyspace.item(place).record;
+        let now = self.state.stamp.time.0;
         // Of a hash whose fields have ended, and are not all taken out, nobody knows what it was.
         let is_ending = record.value.as_timed().is_some_and(|timed| timed.has_ended(now));
         present == record.is_live(now) && record.changed <= revision && !is_ending
@@ -208,7 +208,7 @@ impl StateMachine {
         call.argv_into(argv);
         let db = usize::from(call.db);
         // The client may have selected the database before `databases` was lowered.
-        if db >= self.keyspace.settings().databases() {
+        if db >= self.state.settings().databases() {
             return refused(ReplyError::fixed("ERR DB index is out of range"));
         }
         let spec = match resolve(argv) {
@@ -219,12 +219,12 @@ impl StateMachine {
                 return Ok(Blocking::Done(own.unwrap_or(Reply::Error(error))));
             }
         };
-        let is_read = self.keyspace.is_logged_read(spec, argv);
+        let is_read = is_logged_read(&self.state, spec, argv);
         if !origin.wanted && is_read && !self.hears_misses() {
             return Ok(Blocking::Done(Reply::Nil)); // nobody here hears it, and it changes nothing
         }
-        if self.keyspace.is_guarded(origin.by)
-            && let Err(refusal) = self.keyspace.permit(origin.attempt(), spec, argv)
+        if self.state.is_guarded(origin.by)
+            && let Err(refusal) = self.state.permit(origin.attempt(), spec, argv)
         {
             return refused(refusal);
         }
@@ -234,26 +234,31 @@ impl StateMachine {
         } else {
             self.execute(run, argv, surroundings, sink)?
         };
-        if let Ok(Blocking::Done(Reply::Set(members))) = &mut outcome
-            && is_planted(Canary::OrderOfReplica)
-        {
-            let by = self.statistics.requests as usize % members.len().max(1);
-            members.rotate_left(by);
+        if is_planted(Canary::OrderOfReplica) {
+            self.inject_order_of_replica(&mut outcome);
         }
-        if outcome.is_err() && self.keyspace.budget.is_exceeded() {
+        if outcome.is_err() && self.state.budget().is_exceeded() {
             return Ok(Blocking::Done(Reply::Nil)); // the request is rolled back
         }
         let outcome = outcome.unwrap_or_else(|error| Blocking::Done(Reply::Error(error)));
-        self.tell(run, argv, &outcome, origin.wanted.then_some(sink));
+        self.report_command(run, argv, &outcome, origin.wanted.then_some(sink));
         // A transaction keeps its replies until it ends.
         if let (Context::Multi, Blocking::Done(reply)) = (origin.context, &outcome) {
             if is_read {
                 *read_bytes += reply.allocated_bytes() as u64;
             } else {
-                self.keyspace.budget.admits(reply.allocated_bytes());
+                self.state.budget().admits(reply.allocated_bytes());
             }
         }
         Ok(outcome)
+    }
+
+    /// An injected bug: the order of a set's members depends on the replica.
+    fn inject_order_of_replica(&self, outcome: &mut Result<Blocking>) {
+        if let Ok(Blocking::Done(Reply::Set(members))) = outcome {
+            let by = self.statistics.requests as usize % members.len().max(1);
+            members.rotate_left(by);
+        }
     }
 
     /// Runs a read of a request. Other replicas may not run it, so its failure must not affect the request.
@@ -268,28 +273,29 @@ impl StateMachine {
         if let Handler::Script { .. } = run.spec.handler {
             let Run { by, spec, db, seed, source } = run;
             let caller = Subscriber { node: source.node, client: source.client };
-            let read = ScriptRead { spec, argv, db, clock: self.stamp.time, seed, caller, by };
+            let read =
+                ScriptRead { spec, argv, db, clock: self.state.stamp.time, seed, caller, by };
             return self
                 .execute_local_script(&read, earlier_bytes, surroundings)
                 .map(Blocking::Done);
         }
-        let mark = self.keyspace.mark();
-        self.keyspace.accesses.is_read_private = true;
+        let mark = self.state.mark();
+        self.state.local.lru.set_read_private(true);
         let outcome = self.within_read_budget(earlier_bytes, |machine| {
             machine.execute(run, argv, surroundings, sink).unwrap_or_else(|_| {
-                machine.keyspace.roll_back(mark);
+                machine.state.roll_back(mark);
                 machine.statistics.contained_panics += 1;
                 Err(READ_PANICKED)
             })
         });
-        self.keyspace.accesses.is_read_private = false;
+        self.state.local.lru.set_read_private(false);
         outcome
     }
 
     /// Runs a command and returns its result. Its changes stay in the undo list until the request ends.
     #[inline(always)]
     #[allow(clippy::inline_always)] // every write runs it, and its arguments and result are large
-    pub(crate) fn execute(
+    pub(super) fn execute(
         &mut self,
         run: Run<'_>,
         argv: &[&[u8]],
@@ -298,22 +304,21 @@ impl StateMachine {
     ) -> Result<Result<Blocking>, Aborted> {
         let Run { by, spec, db, seed, source } = run;
         let caller = Subscriber { node: source.node, client: source.client };
-        let (mut outcome, now) = (None, self.stamp.now());
+        let (mut outcome, now) = (None, self.state.stamp.now());
         let own = is_planted(Canary::SeedOfReplica).then_some(self.statistics.requests);
         let seed = seed ^ own.unwrap_or(0);
-        let keyspace = &mut self.keyspace;
+        let state = &mut self.state;
         let ended = surroundings.contain(&mut |engine, monitor| {
             let mut txn =
-                Txn::new(keyspace, &CALLABLE, db, now, (seed, caller, by), engine, (monitor, argv));
+                Txn::new(state, &CALLABLE, db, now, (seed, caller, by), engine, (monitor, argv));
             outcome = Some(txn.run_blocking(spec, argv));
         });
         if !ended {
+            self.state.assert_can_roll_back();
             return Err(Aborted::Panicked);
         }
-        self.keyspace.end_command();
-        if self.keyspace.pubsub.has_published() {
-            self.gather_deliveries(sink);
-        }
+        self.state.end_command();
+        self.gather_deliveries(sink);
         Ok(outcome.expect("the net runs its work exactly once"))
     }
 }

@@ -15,7 +15,7 @@ use crate::commands::CALLABLE;
 use crate::entry::By;
 use crate::script::report::ScriptReport;
 use crate::spec::{CommandSpec, Flags};
-use crate::state::Keyspace;
+use crate::state::Replicated;
 use crate::state::local::tracking::Touched;
 use crate::state::pubsub::Subscriber;
 use crate::txn::{Handler, Surroundings, Txn, View};
@@ -65,23 +65,25 @@ pub struct FinishedScript {
     pub denials: Vec<Denial>,
 }
 
-impl Keyspace {
-    /// Whether a command in the log changes nothing, so that only the client's node has to run it.
-    #[inline]
-    pub(crate) fn is_logged_read(&self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> bool {
-        match spec.handler {
-            Handler::Script { .. } => self.is_local_script(spec, argv),
-            _ => spec.handler.reader(argv).is_some(),
-        }
+/// Whether a command in the log changes nothing, so that only the client's node has to run it.
+#[inline]
+pub(super) fn is_logged_read(
+    state: &Replicated,
+    spec: &CommandSpec<Handler>,
+    argv: &[&[u8]],
+) -> bool {
+    match spec.handler {
+        Handler::Script { .. } => is_local_script(state, spec, argv),
+        _ => spec.handler.reader(argv).is_some(),
     }
+}
 
-    /// Whether a logged command is an `EVALSHA` or `EVALSHA_RO` of a script that is not in the replicated cache. It then either fails or
-    /// runs a read-only script from the local cache, so only the client's node has to run it. The answer is the same on every replica.
-    fn is_local_script(&self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> bool {
-        spec.flags.contains(Flags::SCRIPT_BY_SHA)
-            && !self.settings().hears_misses() // every replica would have to publish the script's misses
-            && argv.get(1).is_some_and(|sha| !self.has_replicated_script(sha))
-    }
+/// Whether a logged command is an `EVALSHA` or `EVALSHA_RO` of a script that is not in the replicated cache. It then either fails or
+/// runs a read-only script from the local cache, so only the client's node has to run it. The answer is the same on every replica.
+fn is_local_script(state: &Replicated, spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> bool {
+    spec.flags.contains(Flags::SCRIPT_BY_SHA)
+        && !state.settings().hears_misses() // every replica would have to publish the script's misses
+        && argv.get(1).is_some_and(|sha| !state.has_replicated_script(sha))
 }
 
 impl StateMachine {
@@ -89,9 +91,9 @@ impl StateMachine {
     #[inline]
     pub fn is_read_only_script(&self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> bool {
         let Handler::Script { is_read_only, .. } = spec.handler else { return false };
-        let now = self.stamp.now();
+        let now = self.state.stamp.now();
         argv.get(1)
-            .is_some_and(|name| is_read_only(&View::new(&self.keyspace, 0, now, now.time, 0), name))
+            .is_some_and(|name| is_read_only(&View::new(&self.state, 0, now, now.time, 0), name))
     }
 
     /// Runs a read-only script against the applied state, within the budget of [`Self::limit_reads`]. The replicated state stays as it
@@ -105,23 +107,22 @@ impl StateMachine {
         if !self.is_read_only_script(read.spec, read.argv) {
             return ScriptReadOutcome::MayWrite;
         }
-        let (start, earlier_denials) = (self.keyspace.start(), self.keyspace.acl.denials.len());
-        let earlier_touches = core::mem::take(&mut self.keyspace.telling.touches);
+        let (start, earlier_denials) = (self.state.savepoint(), self.state.denial_count());
+        let earlier_touches = core::mem::take(&mut self.state.local.tracking);
         self.hear_touched(tracks_keys);
         let reply = self.execute_local_script(read, 0, surroundings).unwrap_or_else(Reply::Error);
-        let touched =
-            core::mem::replace(&mut self.keyspace.telling.touches, earlier_touches).take();
-        let report = core::mem::take(&mut self.keyspace.telling.script);
-        if let Some(stamp) = self.overdue() {
-            self.keyspace.rewind(start); // the lookups and denials of this run do not count
+        let touched = core::mem::replace(&mut self.state.local.tracking, earlier_touches).take();
+        let report = core::mem::take(&mut self.state.local.script_report);
+        if let Some(stamp) = self.state.local.overdue() {
+            self.state.rewind(start); // the lookups and denials of this run do not count
             return ScriptReadOutcome::AwaitStamp(stamp);
         }
-        let denials = self.keyspace.acl.denials.split_off(earlier_denials);
+        let denials = self.state.take_denials(earlier_denials);
         ScriptReadOutcome::Done(FinishedScript { reply, report, touched, denials })
     }
 
     /// Runs a script that other replicas do not run. `earlier_bytes` is the memory that earlier reads of its transaction still hold.
-    pub(crate) fn execute_local_script(
+    pub(super) fn execute_local_script(
         &mut self,
         read: &ScriptRead<'_>,
         earlier_bytes: u64,
@@ -131,13 +132,13 @@ impl StateMachine {
         let view = self.view(read.db, clock, seed);
         let (db, now) = (view.db(), view.present());
         self.within_read_budget(earlier_bytes, |machine| {
-            let keyspace = &mut machine.keyspace;
+            let state = &mut machine.state;
             // A panic would skip the script's own `end_script`, and the rest of a transaction would differ on this replica.
-            let (mark, request) = (keyspace.mark(), keyspace.begin_script());
+            let (mark, request) = (state.mark(), state.begin_script());
             let mut reply = Err(READ_PANICKED);
             let has_ended = surroundings.contain(&mut |engine, monitor| {
                 let txn = Txn::new(
-                    keyspace,
+                    state,
                     &CALLABLE,
                     db,
                     now,
@@ -147,9 +148,12 @@ impl StateMachine {
                 );
                 reply = txn.run_locally(clock, spec, argv);
             });
-            debug_assert_eq!(keyspace.mark(), mark, "a read-only script has changed the state");
-            keyspace.roll_back(mark);
-            keyspace.end_script(request);
+            if !has_ended {
+                state.assert_can_roll_back();
+            }
+            debug_assert_eq!(state.mark(), mark, "a read-only script has changed the state");
+            state.roll_back(mark);
+            state.end_script(request);
             machine.statistics.contained_panics += u64::from(!has_ended);
             reply
         })

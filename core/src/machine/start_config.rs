@@ -17,7 +17,7 @@ pub const CONFIGURE: &[u8] = b"CONFIGURE";
 
 /// A parsed CONFIGURE request.
 #[derive(Debug)]
-pub(crate) struct StartConfig {
+pub(super) struct StartConfig {
     record: Vec<u8>,
     settings: Settings,
     users: Users,
@@ -26,11 +26,11 @@ pub(crate) struct StartConfig {
 impl StateMachine {
     /// The start record that a node stored last. It is empty if the node has stored none. Only the server interprets the bytes.
     pub fn start_record(&self, node: u64) -> &[u8] {
-        self.gateways.get(&node).map_or(&[], |gateway| &gateway.start_record)
+        self.state.gateways.get(node).map_or(&[], |gateway| &gateway.start_record)
     }
 
     /// Parses the arguments of CONFIGURE. Returns `None` if any of them is invalid.
-    pub(crate) fn parse_start_config(&self, arguments: &[&[u8]]) -> Option<StartConfig> {
+    pub(super) fn parse_start_config(&self, arguments: &[&[u8]]) -> Option<StartConfig> {
         let (record, pairs) = arguments.split_first()?;
         let (pairs, []) = pairs.as_chunks::<2>() else { return None };
         let (mut settings, mut users) = (self.settings().clone(), self.users().clone());
@@ -44,25 +44,25 @@ impl StateMachine {
     }
 
     /// Applies a CONFIGURE request of `node`.
-    pub(crate) fn apply_start_config(
+    pub(super) fn apply_start_config(
         &mut self,
         node: u64,
         config: StartConfig,
         sink: &mut dyn Sink,
     ) {
         let StartConfig { record, settings, users } = config;
-        let is_own = || self.gateway(node).is_some_and(|own| sink.wants(node, own.incarnation));
-        let is_ignored = is_planted(Canary::StartValuesOfOneNode) && !is_own();
+
+        let is_ignored =
+            is_planted(Canary::StartValuesOfOneNode) && !self.is_local_node(node, sink);
         if settings != *self.settings() && !is_ignored {
-            self.keyspace.configure(settings);
+            self.state.configure(settings);
         }
         for changed in users.changes_since(self.users()) {
-            self.keyspace.put_user(&changed.name, changed.now);
+            self.state.put_user(&changed.name, changed.now);
         }
-        self.keyspace.commit();
-        self.tell_of_users(sink);
-        if let Some(gateway) = self.gateways.get_mut(&node) {
-            gateway.start_record = record;
-        }
+        self.state.commit();
+        self.report_users(sink);
+        let is_stored = self.state.gateways_mut().set_start_record(node, record);
+        assert!(is_stored, "only a registered node makes requests");
     }
 }

@@ -9,12 +9,13 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::admission::Aborted;
+use super::script_reads::is_logged_read;
 use crate::base::cost::BYTES_PER_INSTRUCTION;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::commands::resolve;
 use crate::entry::{Call, Transaction};
-use crate::state::Keyspace;
+use crate::state::State;
 use crate::state::settings::Settings;
 
 /// The allowance of a command, in instructions: a fixed part, a part per argument, and a part per byte of its arguments.
@@ -30,7 +31,7 @@ const READS_USED_UP: ReplyError = ReplyError::fixed(
 );
 
 /// The work budgets of one transaction.
-pub(crate) struct TransactionBudget<'e> {
+pub(super) struct TransactionBudget<'e> {
     transaction: Transaction<'e>,
     /// For the commands that every replica runs.
     replicated: Budget,
@@ -56,7 +57,7 @@ impl Budget {
 
 impl<'e> TransactionBudget<'e> {
     /// The budgets of a transaction that is about to run.
-    pub(crate) fn new(transaction: Transaction<'e>, settings: &Settings) -> Self {
+    pub(super) fn new(transaction: Transaction<'e>, settings: &Settings) -> Self {
         // Lowering the limit for scripts must not break transactions that contain none.
         let limit =
             settings.script_instructions_max().max(Settings::default().script_instructions_max());
@@ -68,24 +69,24 @@ impl<'e> TransactionBudget<'e> {
     ///
     /// # Errors
     /// The writes have used up their budget, and the transaction must be rolled back.
-    pub(crate) fn admit(
+    pub(super) fn admit(
         &mut self,
-        keyspace: &Keyspace,
+        state: &State,
         call: &Call<'e>,
     ) -> Result<Option<ReplyError>, Aborted> {
-        self.mark = keyspace.work.mark();
+        self.mark = state.work().mark();
         if self.replicated.is_used_up() {
             return Err(Aborted::TooSlow);
         }
         let is_refused =
-            self.local.is_used_up() && is_read(keyspace, &call.arguments().collect::<Vec<_>>());
+            self.local.is_used_up() && is_read(state, &call.arguments().collect::<Vec<_>>());
         Ok(is_refused.then_some(READS_USED_UP))
     }
 
     /// Charges the command that has just run. Unless the command is a read, `reply` must have the same size on every replica.
-    pub(crate) fn charge(&mut self, keyspace: &Keyspace, argv: &[&[u8]], reply: &Reply<'_>) {
+    pub(super) fn charge(&mut self, state: &State, argv: &[&[u8]], reply: &Reply<'_>) {
         let copied = 2 * reply.bytes() as u64 / BYTES_PER_INSTRUCTION;
-        let work = keyspace.work.instructions_since(self.mark) + copied;
+        let work = state.work().instructions_since(self.mark) + copied;
         if work <= ALLOWANCE_PER_COMMAND {
             return;
         }
@@ -93,26 +94,26 @@ impl<'e> TransactionBudget<'e> {
             |argument: &&[u8]| ALLOWANCE_PER_ARGUMENT + ALLOWANCE_PER_BYTE * argument.len() as u64;
         let allowance = ALLOWANCE_PER_COMMAND + argv.iter().map(allowance).sum::<u64>();
         let transaction = self.transaction;
-        let budget = if is_read(keyspace, argv) { &mut self.local } else { &mut self.replicated };
+        let budget = if is_read(state, argv) { &mut self.local } else { &mut self.replicated };
         budget.used += work.saturating_sub(allowance);
         if budget.is_used_up() && !budget.includes_data {
-            budget.limit += BUDGET_PER_DATA_BYTE * named_bytes(keyspace, &transaction);
+            budget.limit += BUDGET_PER_DATA_BYTE * named_bytes(state, &transaction);
             budget.includes_data = true;
         }
     }
 }
 
-fn is_read(keyspace: &Keyspace, argv: &[&[u8]]) -> bool {
-    resolve(argv).is_ok_and(|spec| keyspace.is_logged_read(spec, argv))
+fn is_read(state: &State, argv: &[&[u8]]) -> bool {
+    resolve(argv).is_ok_and(|spec| is_logged_read(state, spec, argv))
 }
 
 /// The total size of the distinct keys that the commands of a transaction name.
-fn named_bytes(keyspace: &Keyspace, transaction: &Transaction<'_>) -> u64 {
+fn named_bytes(state: &State, transaction: &Transaction<'_>) -> u64 {
     let (mut seen, mut argv, mut bytes) = (BTreeSet::new(), Vec::new(), 0);
     for call in transaction.calls() {
         call.argv_into(&mut argv);
         for key in resolve(&argv).into_iter().flat_map(|spec| spec.keys.of(&argv)) {
-            if let Some((place, item)) = keyspace.find_item(usize::from(call.db), key)
+            if let Some((place, item)) = state.keyspace.find_item(usize::from(call.db), key)
                 && seen.insert((call.db, place.slot, place.position))
             {
                 bytes += item.used_bytes();

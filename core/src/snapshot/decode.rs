@@ -14,14 +14,15 @@ use crate::base::key_hash::SLOTS;
 use crate::base::stamp::{Stamp, UnixMillis, WallOffset};
 use crate::base::xxh3::xxh3_64;
 use crate::commands::TABLE;
+use crate::entry::SEMANTICS_LEVEL;
 use crate::keyspace::tombstones::Deletions;
-use crate::machine::{GatewayState, StateMachine};
 use crate::rdb::{self, DeferredValue};
 use crate::script::functions::Library;
 use crate::script::sha1_hex;
+use crate::state::{Replicated, State};
 use crate::txn::Handler;
 
-use crate::state::gateways::{Dropped, Gateway};
+use crate::state::gateways::{Dropped, Gateway, GatewayState};
 use crate::state::pubsub::{Kind, Subscriber};
 use crate::state::waiters::{Source, Waiter};
 use crate::types::collection::Layout;
@@ -77,7 +78,7 @@ const SHORT: SnapshotError =
 /// so that a large state can be restored in steps.
 #[derive(Debug)]
 pub struct Restoring {
-    machine: StateMachine,
+    state: Replicated,
     /// What has come of the section that is not whole yet.
     buffer: Vec<u8>,
     place: Place,
@@ -130,8 +131,8 @@ enum Place {
 
 impl Default for Restoring {
     fn default() -> Self {
-        let (machine, buffer) = (StateMachine::new(), Vec::new());
-        Self { machine, buffer, place: Place::Head, cut: None, dumped: None }
+        let (state, buffer) = (Replicated::default(), Vec::new());
+        Self { state, buffer, place: Place::Head, cut: None, dumped: None }
     }
 }
 
@@ -148,8 +149,8 @@ impl Restoring {
     }
 
     /// What has come of the state. Settings and users stand in front of all keys.
-    pub const fn state(&self) -> &StateMachine {
-        &self.machine
+    pub const fn state(&self) -> &Replicated {
+        &self.state
     }
 
     /// Whether all has come.
@@ -169,13 +170,17 @@ impl Restoring {
     ///
     /// # Errors
     /// It ends too early.
-    pub fn finish(self) -> Result<StateMachine, SnapshotError> {
-        if self.is_whole() { Ok(self.machine) } else { Err(self.explain(SnapshotError::Truncated)) }
+    pub fn finish(self) -> Result<State, SnapshotError> {
+        if self.is_whole() {
+            Ok(State::from(self.state))
+        } else {
+            Err(self.explain(SnapshotError::Truncated))
+        }
     }
 
     /// What is not understood is what later levels have made of it.
     fn explain(&self, error: SnapshotError) -> SnapshotError {
-        let (level, known) = (self.machine.level, self.machine.known_level);
+        let (level, known) = (self.state.level, SEMANTICS_LEVEL);
         if level > known { SnapshotError::LaterLevel { level, known } } else { error }
     }
 
@@ -217,7 +222,7 @@ impl Restoring {
             return Err(OUT_OF_ORDER);
         }
         self.place = Place::Sections;
-        let mut items = Items { machine: &mut self.machine, dumped: self.dumped.as_mut() };
+        let mut items = Items { state: &mut self.state, dumped: self.dumped.as_mut() };
         match kind {
             5 => self.cut = slot_section(&mut items, &mut body)?,
             7 => self.cut = more_section(&mut items, self.cut.take(), body.0)?,
@@ -225,14 +230,13 @@ impl Restoring {
                 let digest = body.number(16)?;
                 body.end()?;
                 let is_kept = items.dumped.is_none(); // otherwise each section was held against its own checksum
-                if is_kept && digest != items.machine.digest() && !is_incomplete() {
+                if is_kept && digest != items.state.digest() && !is_incomplete() {
                     return Err(SnapshotError::Damaged("the state does not match its digest"));
                 }
-                items.machine.keyspace.commit();
-                items.machine.weigh_gateways();
+
                 self.place = Place::End;
             }
-            kind => small_section(items.machine, kind, &mut body)?,
+            kind => small_section(items.state, kind, &mut body)?,
         }
         Ok(())
     }
@@ -240,30 +244,36 @@ impl Restoring {
 
 /// A section without keys.
 fn small_section(
-    machine: &mut StateMachine,
+    state: &mut Replicated,
     kind: u128,
     body: &mut Body<'_>,
 ) -> Result<(), SnapshotError> {
     match kind {
-        1 => machine_section(machine, body)?,
-        2 => gateway_section(machine, body)?,
+        1 => machine_section(state, body)?,
+        2 => gateway_section(state, body)?,
         3 | 13 => {
-            machine.keyspace.add_script(sha1_hex(body.0), body.0, kind == 13);
+            let (scripts, is_evaled) = (&mut state.scripts, kind == 13);
+            if scripts.has_room(body.0) {
+                while scripts.forget_for(body.0, is_evaled).is_some() {}
+                scripts.add(sha1_hex(body.0), body.0, is_evaled);
+            }
         }
-        4 => database_section(machine, body)?,
-        8 => subscription_section(machine, body)?,
+        4 => database_section(state, body)?,
+        8 => subscription_section(state, body)?,
         9 => {
-            machine.keyspace.waiters.set_next_number(body.u64()?);
+            state.waiters.set_next_number(body.u64()?);
             body.end()?;
         }
-        10 | 16 => waiter_section(machine, body, kind == 16)?,
-        11 => settings_section(machine, body)?,
-        12 => deletions_section(machine, body)?,
-        14 => users_section(machine, body)?,
-        15 => library_section(machine, body)?,
+        10 | 16 => waiter_section(state, body, kind == 16)?,
+        11 => settings_section(state, body)?,
+        12 => deletions_section(state, body)?,
+        14 => users_section(state, body)?,
+        15 => library_section(state, body)?,
         19 => {
-            let gateway = machine.gateways.get_mut(&body.u64()?).ok_or(OUT_OF_ORDER)?;
-            gateway.start_record = body.0.to_vec();
+            let node = body.u64()?;
+            if !state.gateways.set_start_record(node, body.0.to_vec()) {
+                return Err(OUT_OF_ORDER);
+            }
         }
         _ => return Err(SnapshotError::Damaged("a section of unknown kind")),
     }
@@ -278,60 +288,58 @@ fn check_head(head: &[u8]) -> Result<(), SnapshotError> {
     }
 }
 
-fn machine_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<(), SnapshotError> {
-    machine.applied = body.u64()?;
+fn machine_section(state: &mut Replicated, body: &mut Body<'_>) -> Result<(), SnapshotError> {
+    state.applied = body.u64()?;
     let (time, seed) = (UnixMillis(body.u64()?), body.u64()?);
-    machine.stamp = Stamp { time, seed, wall_offset: WallOffset(body.u64()? as i64) };
-    machine.keyspace.accesses.tell_time(time.0); // the keys count as last used then
-    machine.cluster_id = body.number(16)?;
+    state.stamp = Stamp { time, seed, wall_offset: WallOffset(body.u64()? as i64) };
+
+    state.cluster_id = body.number(16)?;
     let revision = body.u64()?;
-    machine.keyspace.revision = if is_planted(Canary::SnapshotLacksTokens) { 0 } else { revision };
-    machine.keyspace.hash_key = [body.u64()?, body.u64()?];
+    state.revision = if is_planted(Canary::SnapshotLacksTokens) { 0 } else { revision };
+    state.keyspace.set_hash_key([body.u64()?, body.u64()?]);
     let level = body.number(4)? as u32;
     if !is_planted(Canary::SnapshotLacksLevel) {
-        machine.level = level;
+        state.level = level;
     }
-    machine.keyspace.room.exhausted_at = body.u64()?;
+    state.exhausted_at = body.u64()?;
     body.end()
 }
 
-fn settings_section(machine: &mut StateMachine, body: &Body<'_>) -> Result<(), SnapshotError> {
-    let mut settings = machine.settings().clone();
-    if !settings.read(body.0) {
+fn settings_section(state: &mut Replicated, body: &Body<'_>) -> Result<(), SnapshotError> {
+    if !state.settings.read(body.0) {
         return Err(SnapshotError::Damaged("a setting of unknown number"));
     }
-    let exhausted_at = machine.keyspace.room.exhausted_at;
-    machine.keyspace.adopt(settings, exhausted_at);
+
     Ok(())
 }
 
-fn users_section(machine: &mut StateMachine, body: &Body<'_>) -> Result<(), SnapshotError> {
+fn users_section(state: &mut Replicated, body: &Body<'_>) -> Result<(), SnapshotError> {
     let users =
         Users::read(body.0, &TABLE).ok_or(SnapshotError::Damaged("an ACL rule that is none"))?;
-    machine.keyspace.acl.users = users;
+    state.users = users;
     Ok(())
 }
 
-fn library_section(machine: &mut StateMachine, body: &Body<'_>) -> Result<(), SnapshotError> {
+fn library_section(state: &mut Replicated, body: &Body<'_>) -> Result<(), SnapshotError> {
     let library = Library::read(body.0).ok_or(SnapshotError::Damaged("a library that is none"))?;
     let name = library.name.clone();
-    machine.keyspace.put_library(&name, Some(Arc::new(library)));
+    state.libraries.put(&name, Some(Arc::new(library)));
     Ok(())
 }
 
-fn deletions_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<(), SnapshotError> {
+fn deletions_section(state: &mut Replicated, body: &mut Body<'_>) -> Result<(), SnapshotError> {
     let (known_from, mut latest) = (body.u64()?, VecDeque::new());
     while !body.0.is_empty() {
         latest.push_back((body.u64()?, body.u64()?));
     }
-    machine.keyspace.deletions = Deletions::restored(known_from, latest);
+    state.tombstones = Deletions::restored(known_from, latest);
     Ok(())
 }
 
-fn gateway_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<(), SnapshotError> {
+fn gateway_section(state: &mut Replicated, body: &mut Body<'_>) -> Result<(), SnapshotError> {
     let node = body.u64()?;
     let (incarnation, passed) = (body.u64()?, body.u64()?);
-    let state = GatewayState { incarnation, passed };
+
     let (flags, room_bytes) = (body.number(1)?, body.u64()?);
     let away_since = if flags & 2 == 0 { None } else { Some(UnixMillis(body.u64()?)) };
     let length = body.number(4)? as usize;
@@ -339,14 +347,19 @@ fn gateway_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<()
         .map_err(|_| SnapshotError::Damaged("an address that is no text"))?;
     let (announced, joined) = (String::from(announced), body.0.to_vec());
     let dropped = Dropped::of_flags(flags as u8);
-    let gateway =
-        Gateway { room_bytes, joined, dropped, away_since, ..Gateway::new(state, announced) };
-    machine.gateways.insert(node, gateway);
+    let gateway = Gateway {
+        room_bytes,
+        joined,
+        dropped,
+        away_since,
+        ..Gateway::new(GatewayState { incarnation, passed }, announced)
+    };
+    state.gateways.insert(node, gateway);
     Ok(())
 }
 
 fn waiter_section(
-    machine: &mut StateMachine,
+    state: &mut Replicated,
     body: &mut Body<'_>,
     looks_again: bool,
 ) -> Result<(), SnapshotError> {
@@ -368,7 +381,7 @@ fn waiter_section(
     let mut waiter = Waiter::new(source, db, argv, deadline, keys, awaits);
     waiter.user = user.map(Box::from);
     waiter.again = again;
-    if machine.keyspace.waiters.restore(number, waiter) {
+    if state.waiters.restore(number, waiter) {
         Ok(())
     } else {
         Err(SnapshotError::Damaged("a waiter twice"))
@@ -389,17 +402,13 @@ fn database(body: &mut Body<'_>) -> Result<usize, SnapshotError> {
     Ok(body.number(2)? as usize)
 }
 
-fn database_section(machine: &mut StateMachine, body: &mut Body<'_>) -> Result<(), SnapshotError> {
+fn database_section(state: &mut Replicated, body: &mut Body<'_>) -> Result<(), SnapshotError> {
     let db = database(body)?;
-    let database = &mut machine.keyspace.databases[db];
-    (database.swapped_at, database.flushed_at) = (body.u64()?, body.u64()?);
+    state.keyspace.restore_database(db, body.u64()?, body.u64()?);
     body.end()
 }
 
-fn subscription_section(
-    machine: &mut StateMachine,
-    body: &mut Body<'_>,
-) -> Result<(), SnapshotError> {
+fn subscription_section(state: &mut Replicated, body: &mut Body<'_>) -> Result<(), SnapshotError> {
     let kind = body.number(1)? as usize;
     let kind = Kind::ALL.get(kind).copied();
     let kind = kind.ok_or(SnapshotError::Damaged("a subscription of unknown kind"))?;
@@ -407,7 +416,7 @@ fn subscription_section(
     let name = body.take(length)?;
     while !body.0.is_empty() {
         let who = Subscriber { node: body.u64()?, client: body.u64()? };
-        if machine.keyspace.pubsub.add(kind, name, who).is_none() {
+        if state.subscriptions.add(kind, name, who).is_none() {
             return Err(SnapshotError::Damaged("a subscription twice"));
         }
     }
@@ -416,7 +425,7 @@ fn subscription_section(
 
 /// Where keys go.
 struct Items<'a> {
-    machine: &'a mut StateMachine,
+    state: &'a mut Replicated,
     dumped: Option<&'a mut Vec<Dumped>>,
 }
 
@@ -424,9 +433,10 @@ impl Items<'_> {
     /// Whether there was a place for it.
     fn put(&mut self, db: usize, slot: u16, key: Vec<u8>, record: Record) -> bool {
         let Some(dumped) = &mut self.dumped else {
-            return self.machine.keyspace.restore_item(db, slot, &key, record);
+            let lru_word = self.state.initial_lru().first(); // the key counts as last used at the snapshot's time
+            return self.state.keyspace.restore_item(db, slot, &key, record, lru_word);
         };
-        let now = self.machine.last_stamp().now();
+        let now = self.state.last_stamp().now();
         let item = Item { key: key.into(), record };
         if item.as_ref().record.is_live(now.time.0) {
             let expires_at = Some(item.record.expires_at).filter(|at| *at != NEVER);
@@ -464,7 +474,7 @@ impl CutItem {
     /// Dumps what has been read of a value that is too large for one section. False if the value is not dumped in parts.
     fn dump_part(&mut self, items: &mut Items<'_>) -> bool {
         let Some(dumped) = &mut items.dumped else { return false };
-        let (now, is_whole) = (items.machine.last_stamp().now(), self.value.is_whole());
+        let (now, is_whole) = (items.state.last_stamp().now(), self.value.is_whole());
         if is_whole && !self.has_dumped_part {
             return false;
         }
@@ -523,7 +533,7 @@ fn slot_section(
     }
     let deleted_at = body.u64()?;
     if !is_planted(Canary::SnapshotLacksDeletions) {
-        items.machine.keyspace.restore_deletion(db, slot, deleted_at);
+        items.state.keyspace.restore_deletion(db, slot, deleted_at);
     }
     while !body.0.is_empty() {
         let (mut expires_at, changed, granted) = (body.u64()?, body.u64()?, body.u64()?);

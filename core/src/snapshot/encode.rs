@@ -10,12 +10,12 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::coverage::{self, Mark};
 use crate::base::key_hash::SLOTS;
 use crate::base::xxh3::xxh3_64;
+use crate::keyspace::Database;
 use crate::keyspace::cow::{Frozen, Written};
-use crate::machine::StateMachine;
+use crate::state::{Replicated, State};
 
 use crate::state::pubsub::Piece;
 use crate::state::scrub::Decay;
-use crate::state::{Database, Keyspace};
 use crate::types::digest::deletion_term;
 use crate::types::value::{Content, Item, ItemRef, NEVER, TtlClass};
 use crate::types::value_reader::{Reached, read_piece};
@@ -61,11 +61,11 @@ struct View<'a> {
 }
 
 /// The whole state at once, as it is.
-pub(crate) fn encode(machine: &StateMachine, emit: &mut dyn FnMut(Vec<u8>)) {
-    let mut encoding = Encoding::new(machine);
+pub(crate) fn encode(state: &Replicated, emit: &mut dyn FnMut(Vec<u8>)) {
+    let mut encoding = Encoding::new(state);
     while !encoding.ended {
         let chunk = encoding.step(CHUNK_BYTES, |db| {
-            let database = machine.keyspace.db(db);
+            let database = state.keyspace.db(db);
             Some(View { database, frozen: None })
         });
         let Ok(chunk) = chunk else { return }; // it lacks its end: nobody takes it for a snapshot
@@ -76,24 +76,29 @@ pub(crate) fn encode(machine: &StateMachine, emit: &mut dyn FnMut(Vec<u8>)) {
 }
 
 impl Encoding {
-    /// Of the state as it is now.
-    pub(crate) fn new(machine: &StateMachine) -> Self {
+    /// Starts a snapshot of the current state, which [`Self::step_frozen`] writes while the state changes.
+    pub(crate) fn begin(state: &mut State) -> Self {
+        state.freeze();
+        Self::new(state)
+    }
+
+    fn new(state: &Replicated) -> Self {
         let mut scripts = Vec::new();
         if !is_planted(Canary::SnapshotLacksScripts) {
-            let [loaded, evaled] = machine.keyspace.scripts.bodies();
+            let [loaded, evaled] = state.scripts.bodies();
             scripts.extend(loaded.into_iter().map(|body| (3, body)));
             scripts.extend(evaled.into_iter().map(|body| (13, body)));
         }
-        let libraries = machine.keyspace.libraries.iter();
+        let libraries = state.libraries.iter();
         scripts.extend(libraries.map(|library| (15, Arc::clone(library.record()))));
         let is_lost = |db: usize| is_planted(Canary::SnapshotLacksHighDatabases) && db > 15;
-        let databases = machine.keyspace.databases.replicated().filter(|(db, _)| !is_lost(*db));
+        let databases = state.keyspace.databases().replicated().filter(|(db, _)| !is_lost(*db));
         Self {
-            front: front(machine),
+            front: front(state),
             scripts: scripts.into_iter(),
-            subscriptions: machine.keyspace.pubsub.pieces(SUBSCRIBERS_MAX).into_iter(),
+            subscriptions: state.subscriptions.pieces(SUBSCRIBERS_MAX).into_iter(),
             cursor: Cursor::default(),
-            digest: machine.digest(),
+            digest: state.digest(),
             pending: databases.map(|(db, database)| (db, database.digest())).collect(),
             sum: 0,
             scratch: Vec::new(),
@@ -104,19 +109,19 @@ impl Encoding {
     /// Some `budget` bytes more of the state as it was when the keyspace was frozen, and whether they are the last.
     pub(crate) fn step_frozen(
         &mut self,
-        keyspace: &mut Keyspace,
+        state: &mut State,
         budget: usize,
     ) -> Result<(Vec<u8>, bool), Decay> {
-        let source = &*keyspace;
+        let source = &state.keyspace;
         let bytes = self.step(budget, |db| {
             let database = source.frozen(db)?;
-            Some(View { database, frozen: database.frozen.as_deref() })
+            Some(View { database, frozen: database.frozen() })
         })?;
         if self.ended {
-            keyspace.thaw();
+            state.thaw();
         } else {
             let Cursor { db, slot, item, reached } = self.cursor;
-            keyspace.passed(db, Written { slot, item, entries: reached.entries });
+            state.release_written(db, Written { slot, item, entries: reached.entries });
         }
         Ok((bytes, self.ended))
     }
@@ -143,9 +148,10 @@ impl Encoding {
         let mut current = view(self.cursor.db);
         while !self.pending.is_empty() && out.len() + spent / SLOTS_PER_BYTE < budget {
             match &current {
-                Some(view) if self.cursor.slot < SLOTS && !view.database.slots.is_empty() => {
+                Some(view) if self.cursor.slot < SLOTS && !view.database.slots().is_empty() => {
                     spent += 1;
-                    self.slot(view, &mut out, budget);
+                    let decay = Decay { db: self.cursor.db, slot: Some(self.cursor.slot) };
+                    self.slot(view, &mut out, budget).ok_or(decay)?;
                 }
                 _ => {
                     self.end_database()?;
@@ -171,14 +177,14 @@ impl Encoding {
         Ok(())
     }
 
-    /// One section of the slot at the cursor.
-    fn slot(&mut self, view: &View<'_>, out: &mut Vec<u8>, budget: usize) {
+    /// Writes one section of the slot at the cursor. `None` if an item is corrupt.
+    fn slot(&mut self, view: &View<'_>, out: &mut Vec<u8>, budget: usize) -> Option<()> {
         let Cursor { db, slot, mut item, mut reached } = self.cursor;
         let (count, deleted_at) = view.slot(slot);
         let next_slot = Cursor { db, slot: slot + 1, ..Cursor::default() };
         if count == 0 && deleted_at == 0 {
             self.cursor = next_slot;
-            return;
+            return Some(());
         }
         let (mut sum, scratch) = (self.sum, &mut self.scratch);
         if reached.is_start() {
@@ -191,22 +197,26 @@ impl Encoding {
                     sum = sum.wrapping_add(deletion_term(slot as u16, deleted_at));
                 }
                 while item < count && reached.is_start() && (item == first || body.len() < budget) {
-                    let next = view.item(slot, item);
+                    let next = view.item(slot, item)?;
                     put_head(body, next);
                     let piece = read_piece(next, reached, budget, scratch, Some(body));
                     sum = sum.wrapping_add(piece.terms);
                     (item, reached) = behind(item, piece.next);
                 }
-            });
+                Some(())
+            })?;
         } else {
             section(out, 7, |body| {
-                let piece = read_piece(view.item(slot, item), reached, budget, scratch, Some(body));
+                let piece =
+                    read_piece(view.item(slot, item)?, reached, budget, scratch, Some(body));
                 sum = sum.wrapping_add(piece.terms);
                 (item, reached) = behind(item, piece.next);
-            });
+                Some(())
+            })?;
         }
         self.sum = sum;
         self.cursor = if item == count { next_slot } else { Cursor { db, slot, item, reached } };
+        Some(())
     }
 }
 
@@ -226,44 +236,43 @@ impl View<'_> {
     fn slot(&self, number: usize) -> (usize, u64) {
         let frozen = self.frozen.and_then(|frozen| frozen.slot(number));
         frozen.unwrap_or_else(|| {
-            let slot = self.database.slots.get(number);
+            let slot = self.database.slots().get(number);
             slot.map_or((0, 0), |slot| (slot.len(), slot.deleted_at))
         })
     }
 
-    fn item(&self, slot: usize, position: usize) -> ItemRef<'_> {
-        let items = self.database.slots.at(slot as u16);
+    fn item(&self, slot: usize, position: usize) -> Option<ItemRef<'_>> {
+        let items = self.database.slots().at(slot as u16);
         let frozen = self.frozen.and_then(|frozen| frozen.item(slot, position));
         let is_lost = |_: &&Item| is_planted(Canary::SnapshotUnfrozen) && position < items.len();
         let frozen = frozen.filter(|item| !is_lost(item));
-        frozen.map_or_else(|| items.item(position), Item::as_ref)
+        frozen.map(Item::as_ref).or_else(|| items.try_item(position))
     }
 }
 
 /// Magic, version, machine, gateways, and what stands above the slots of the databases.
-fn front(machine: &StateMachine) -> Vec<u8> {
+fn front(state: &Replicated) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.push(VERSION);
-    let keyspace = &machine.keyspace;
     section(&mut out, 1, |body| {
-        let stamp = machine.stamp;
-        put(body, &[machine.applied, stamp.time.0, stamp.seed, stamp.wall_offset.0 as u64]);
-        body.extend_from_slice(&machine.cluster_id.to_le_bytes());
-        put(body, &[keyspace.revision, keyspace.hash_key[0], keyspace.hash_key[1]]);
-        body.extend_from_slice(&machine.level.to_le_bytes());
-        put(body, &[keyspace.room.exhausted_at]);
+        let stamp = state.stamp;
+        put(body, &[state.applied, stamp.time.0, stamp.seed, stamp.wall_offset.0 as u64]);
+        body.extend_from_slice(&state.cluster_id.to_le_bytes());
+        put(body, &[state.revision, state.keyspace.hash_key()[0], state.keyspace.hash_key()[1]]);
+        body.extend_from_slice(&state.level.to_le_bytes());
+        put(body, &[state.exhausted_at]);
     });
-    section(&mut out, 11, |body| keyspace.settings().write(body));
-    if machine.users().digest() != 0 {
-        section(&mut out, 14, |body| machine.users().write(body));
+    section(&mut out, 11, |body| state.settings().write(body));
+    if state.users().digest() != 0 {
+        section(&mut out, 14, |body| state.users().write(body));
     }
     section(&mut out, 12, |body| {
-        keyspace.deletions.numbers().for_each(|number| put(body, &[number]));
+        state.tombstones.numbers().for_each(|number| put(body, &[number]));
     });
-    let gateways = machine.gateways.iter();
+    let gateways = state.gateways.iter();
     for (node, gateway) in gateways.filter(|_| !is_planted(Canary::SnapshotLacksGateways)) {
         section(&mut out, 2, |body| {
-            put(body, &[*node, gateway.state.incarnation, gateway.state.passed]);
+            put(body, &[node, gateway.state.incarnation, gateway.state.passed]);
             body.push(gateway.flags());
             put(body, &[gateway.room_bytes]);
             gateway.away_since.inspect(|since| put(body, &[since.0]));
@@ -278,12 +287,12 @@ fn front(machine: &StateMachine) -> Vec<u8> {
         });
         if !gateway.start_record.is_empty() && !is_planted(Canary::SnapshotLacksStartRecords) {
             section(&mut out, 19, |body| {
-                put(body, &[*node]);
+                put(body, &[node]);
                 body.extend_from_slice(&gateway.start_record);
             });
         }
     }
-    let waiters = &keyspace.waiters;
+    let waiters = &state.waiters;
     if !is_planted(Canary::SnapshotLacksWaiters) {
         section(&mut out, 9, |body| put(body, &[waiters.next_number()]));
         for (number, waiter) in waiters.iter() {
@@ -292,10 +301,10 @@ fn front(machine: &StateMachine) -> Vec<u8> {
             section(&mut out, kind, |body| waiter.encode(number, body));
         }
     }
-    for (db, database) in keyspace.databases.replicated() {
+    for (db, database) in state.keyspace.databases().replicated() {
         section(&mut out, 4, |body| {
             body.extend_from_slice(&(db as u16).to_le_bytes());
-            put(body, &[database.swapped_at, database.flushed_at]);
+            put(body, &[database.swapped_at(), database.flushed_at()]);
         });
     }
     out
@@ -326,16 +335,17 @@ fn put_head(body: &mut Vec<u8>, item: ItemRef<'_>) {
     body.extend_from_slice(item.key);
 }
 
-fn section(out: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Vec<u8>)) {
+fn section<T>(out: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let start = out.len();
     out.extend_from_slice(&[0; 12]);
     out.push(kind);
-    body(out);
+    let outcome = body(out);
     let covered = &out[start + 12..];
     let length = u32::try_from(covered.len()).expect("a section is far below 4 GiB");
     let checksum = xxh3_64(covered);
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
     out[start + 4..start + 12].copy_from_slice(&checksum.to_le_bytes());
+    outcome
 }
 
 fn put(out: &mut Vec<u8>, numbers: &[u64]) {

@@ -1,5 +1,5 @@
-//! The snapshot format, version 9. Slot by slot, in the state's own order, every section checksummed, the digest at the end.
-//! `encode` writes it in steps, between which the state moves on; `cow` keeps what such a change replaces; `decode` reads it.
+//! The snapshot format, version 10. Slot by slot, in the state's own order, every section checksummed, the digest at the end.
+//! `encode` writes it in steps, between which the state moves on; `keyspace/cow.rs` keeps what such a change replaces; `decode` reads it.
 //!
 //! ```text
 //! snapshot = magic "SFSTATE" · version u8 · section* , the last one of kind 6
@@ -38,8 +38,6 @@ mod decode;
 mod encode;
 mod value;
 
-use core::fmt;
-
 pub use decode::{Dumped, DumpedPart, Restoring};
 pub(crate) use encode::{Encoding, encode};
 
@@ -49,15 +47,19 @@ const VERSION: u8 = 10;
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Why a snapshot cannot be restored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// It ends too early.
+    #[error("the snapshot ends too early")]
     Truncated,
     /// It is no snapshot.
+    #[error("this is not a snapshot")]
     NotASnapshot,
     /// Its format version is not known here.
+    #[error("the snapshot has unknown format version {0}")]
     UnknownVersion(u8),
     /// The state is of a later semantics level than this release knows: a later one has written it, in whatever form.
+    #[error("it is of semantics level {level}; this release knows levels up to {known}")]
     LaterLevel {
         /// The state's.
         level: u32,
@@ -65,6 +67,7 @@ pub enum SnapshotError {
         known: u32,
     },
     /// A checksum, the digest, or something that the format promises does not hold.
+    #[error("the snapshot is damaged: {0}")]
     Damaged(&'static str),
 }
 
@@ -74,24 +77,3 @@ impl SnapshotError {
         matches!(self, Self::UnknownVersion(_) | Self::LaterLevel { .. })
     }
 }
-
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Truncated => f.write_str("the snapshot ends too early"),
-            Self::NotASnapshot => f.write_str("this is not a snapshot"),
-            Self::UnknownVersion(version) => {
-                write!(f, "the snapshot has unknown format version {version}")
-            }
-            Self::LaterLevel { level, known } => {
-                write!(
-                    f,
-                    "it is of semantics level {level}; this release knows levels up to {known}"
-                )
-            }
-            Self::Damaged(what) => write!(f, "the snapshot is damaged: {what}"),
-        }
-    }
-}
-
-impl core::error::Error for SnapshotError {}

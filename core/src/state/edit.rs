@@ -1,9 +1,10 @@
 //! How a collection is changed so that it can be taken back, also from the middle of a panic: a small one as a copy, one of trees in place,
 //! with their inverses in the journal (`types/btree/journal.rs`). What it costs a script is the same either way.
 
+use super::State;
 use super::local::lazy_free;
 use super::undo::Kept;
-use super::{Keyspace, Place};
+use crate::keyspace::Place;
 use crate::types::value::{Content, Record, RecordRef, Value};
 use crate::types::{Grave, Journal, Tree};
 
@@ -52,7 +53,7 @@ impl Extent {
     }
 }
 
-impl Keyspace {
+impl State {
     /// Changes a collection by `work`, which answers whether it has changed anything: if not, or should it panic, nothing has happened.
     /// What was there before the command stays in the undo list, once however often the command changes it.
     pub(crate) fn change<T>(
@@ -79,44 +80,65 @@ impl Keyspace {
     }
 
     fn change_by(&mut self, place: Place, is_seen: bool, work: &mut dyn FnMut(&mut Value) -> bool) {
-        let RecordRef { value, expires_at, changed, granted, lock_ttl } = self.item(place).record;
+        let RecordRef { value, expires_at, changed, granted, lock_ttl } =
+            self.keyspace.item(place).record;
         let revisions = |revision| if is_seen { (revision, revision) } else { (changed, granted) };
-        let (old, kept, before, after);
         if matches!(value.content(), Content::Entries { .. }) && self.may_lend(place) {
-            let Some((husk, extent)) = self.work_in_place(place, work) else { return };
-            (kept, before, after) = (Kept::Husk, Extent::of(&husk), extent);
-            old = Record { value: husk, expires_at, changed, granted, lock_ttl };
-            let revisions = revisions(self.touch());
-            self.revise(place, &old, revisions);
+            let Some((husk, after)) = self.work_in_place(place, work) else { return };
+            self.mutate(|state| {
+                let before = Extent::of(&husk);
+                let old = Record { value: husk, expires_at, changed, granted, lock_ttl };
+                let revisions = revisions(state.touch());
+                state.replicated.keyspace.finish_edit(place, &old, revisions, &state.pending.work);
+                state.note_write(place);
+                state.record_change(place, (old, Kept::Husk), (before, after), is_seen);
+            });
         } else {
             let mut value = value.to_value();
-            before = Extent::of(&value);
+            let before = Extent::of(&value);
             if !work(&mut value) {
                 return;
             }
-            (kept, after) = (Kept::Shared, Extent::of(&value));
-            let (changed, granted) = revisions(self.touch());
-            old = self.exchange(place, Record { value, expires_at, changed, granted, lock_ttl });
+            self.mutate(|state| {
+                let after = Extent::of(&value);
+                let (changed, granted) = revisions(state.touch());
+                let old =
+                    state.replace(place, Record { value, expires_at, changed, granted, lock_ttl });
+                state.record_change(place, (old, Kept::Shared), (before, after), is_seen);
+            });
         }
-        self.reclaim.note_change(before.trees, after.trees); // what is not kept is freed at once
+    }
+
+    /// Keeps the inverse of a change of a collection, and counts what the change costs a script.
+    #[inline]
+    fn record_change(
+        &mut self,
+        place: Place,
+        (old, kept): (Record, Kept),
+        (before, after): (Extent, Extent),
+        is_seen: bool,
+    ) {
+        self.local.lazy_free.note_change(before.trees, after.trees); // what is not kept is freed at once
         self.keep_old(place, old, kept);
         if is_seen {
-            self.tell_change_at(place);
+            self.track_change_at(place);
         }
-        self.charge(before, after);
+        self.work().visit(before.entries.abs_diff(after.entries));
+        self.work().write(before.bytes.abs_diff(after.bytes));
+        if before.entries > 0 {
+            self.work().rework();
+            self.pending.undo.note_copies(before.bytes.saturating_sub(after.bytes));
+        }
     }
 
     /// Records that the last change has copied `bytes` of a tree that the undo list shares.
     pub(crate) const fn note_copies(&mut self, bytes: usize) {
-        self.undo.note_copies(bytes);
+        self.pending.undo.note_copies(bytes);
     }
 
     /// Not where a snapshot needs the value as it is: it gets a clone, but only if something changes.
     fn may_lend(&self, place: Place) -> bool {
-        let frozen = self.databases[place.db].frozen.as_ref();
-        let is_needed =
-            frozen.is_some_and(|frozen| frozen.needs(usize::from(place.slot), place.position));
-        !is_needed && self.journal.has_room()
+        !self.keyspace.is_needed_by_snapshot(place) && self.pending.journal.has_room()
     }
 
     /// If `work` changes the value: the husk of what it was, and how large it is now.
@@ -125,37 +147,34 @@ impl Keyspace {
         place: Place,
         work: &mut dyn FnMut(&mut Value) -> bool,
     ) -> Option<(Value, Extent)> {
-        let mut slot = self.databases[place.db].slots.at_mut(place.slot);
-        let value = slot.held_mut(place.position).expect("trees are held beside the heap");
-        let mut lending = Lending::begin(value, &self.journal, &mut self.reclaim.grave);
-        let after = work(lending.value).then(|| Extent::of(lending.value))?;
-        Some((lending.husk.take()?, after))
-    }
-
-    /// Counts what a change costs a script.
-    fn charge(&mut self, before: Extent, after: Extent) {
-        self.work.visit(before.entries.abs_diff(after.entries));
-        self.work.write(before.bytes.abs_diff(after.bytes));
-        if before.entries > 0 {
-            self.work.rework();
-            self.undo.note_copies(before.bytes.saturating_sub(after.bytes));
-        }
+        let Self { replicated, pending, local } = self;
+        pending.edit_in_progress = Some(place);
+        let value =
+            replicated.keyspace.value_mut(place).expect("trees are stored outside the arena");
+        let mut lending = Lending::begin(value, &pending.journal, local.lazy_free.queue());
+        let after = work(lending.value).then(|| Extent::of(lending.value));
+        let changed = after.and_then(|after| Some((lending.husk.take()?, after)));
+        drop(lending);
+        pending.edit_in_progress = None;
+        changed
     }
 
     /// Makes a husk the value that it was. All that came later is undone: so the trees that were lent are dropped, or at this place.
     pub(super) fn restore_husk(&mut self, place: Place, husk: &mut Value) {
         self.checkpoint(place);
-        self.journal.restore(husk.trees_mut());
+        self.pending.journal.restore(husk.trees_mut());
     }
 
     /// The husk of the change that was just made here is not kept: the journal need not keep anything for it either.
     pub(super) fn forgive_husk(&mut self, place: Place, husk: &Value) {
         self.checkpoint(place);
-        self.journal.forgive(husk.trees().iter().flatten().count(), &mut self.reclaim.grave);
+        self.pending
+            .journal
+            .forgive(husk.trees().iter().flatten().count(), self.local.lazy_free.queue());
     }
 
     fn checkpoint(&mut self, place: Place) {
-        if let Some(value) = self.slot_mut(place).held_mut(place.position) {
+        if let Some(value) = self.replicated.keyspace.value_mut(place) {
             value.trees_mut().into_iter().flatten().for_each(Tree::checkpoint);
         }
     }

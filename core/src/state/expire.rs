@@ -2,31 +2,30 @@
 
 use alloc::boxed::Box;
 
+use super::State;
 use super::notify::Class;
-use super::{Database, Keyspace, Place};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::coverage::{self, Mark};
-use crate::base::key_hash::hash_of;
+use crate::keyspace::{Database, Place};
+
 use crate::types::HashForm;
 use crate::types::value::{Item, Value};
 
-impl Keyspace {
+impl State {
     /// Deletes keys whose deadline has come, at most `max`; answers how many. Not undone; what is told of it waits for `commit`.
     pub(crate) fn expire_due(&mut self, now: u64, max: usize) -> usize {
         let (mut expired, mut next) = (0, 0);
-        let is_due = |it: &Database| it.deadlines.first().is_some_and(|due| due.at <= now);
-        while let Some(db) = self.databases.find_from(next, is_due) {
+        let is_due = |it: &Database| it.deadlines().first().is_some_and(|due| due.at <= now);
+        while let Some(db) = self.keyspace.databases().find_from(next, is_due) {
             next = db + 1;
             while expired < max
-                && let Some(due) = self.databases[db].deadlines.first().filter(|due| due.at <= now)
+                && let Some(due) =
+                    self.keyspace.db(db).deadlines().first().filter(|due| due.at <= now)
             {
                 if due.at == now {
                     coverage::reached(Mark::ExpiredAtDeadline);
                 }
-                let slot = self.databases[db].slots.at(due.slot);
-                let position = slot.find_deadline(self.hash_key, due.hash, due.at);
-                let position = position.expect("every deadline in the index has its key");
-                let key = self.end_key(Place { db, slot: due.slot, position });
+                let key = self.end_key(self.keyspace.find_deadline(db, due));
                 if expired == 0 || !is_planted(Canary::EndsUntold) {
                     self.notify(db, Class::Expired, "expired", &key);
                 }
@@ -40,15 +39,16 @@ impl Keyspace {
     /// Takes out a key that has ended, and answers it. It was logically absent already, so the revision stays; the slot remembers the key's
     /// own last change as its deletion, which is what breaks a WATCH that found the key missing before it was made.
     fn end_key(&mut self, place: Place) -> Box<[u8]> {
-        let Item { key, record } = self.take_out(place);
+        let Item { key, record } = self.replicated.keyspace.remove(place);
         if !is_planted(Canary::EndsKeepCopies) {
-            self.tell_change(&key);
+            self.track_change(&key);
         }
-        let deleted_at = self.databases[place.db].slots.at(place.slot).deleted_at;
-        self.record_deletion(place, deleted_at.max(record.changed));
-        self.deletions.push(place.db, hash_of(self.hash_key, &key), record.changed);
-        self.reclaim.note_unfreed(record.value.used_bytes() as u64);
-        record.value.bury(&mut self.reclaim.grave);
+        let deleted_at = self.keyspace.db(place.db).slots().at(place.slot).deleted_at;
+        self.replicated.keyspace.record_deletion(place, deleted_at.max(record.changed));
+        let hash = self.keyspace.hash(&key);
+        self.replicated.tombstones.push(place.db, hash, record.changed);
+        self.local.lazy_free.note_unfreed(record.value.used_bytes() as u64);
+        record.value.bury(self.local.lazy_free.queue());
         self.signal_gone(place.db, &key);
         key
     }
@@ -57,11 +57,11 @@ impl Keyspace {
     /// hashes have changed. Every key whose own deadline has come must be gone.
     pub(crate) fn end_due_fields(&mut self, now: u64, max: usize) -> usize {
         let (mut ended, mut next) = (0, 0);
-        let is_due = |it: &Database| it.deadlines.first_field().is_some_and(|(at, _)| at <= now);
-        while let Some(db) = self.databases.find_from(next, is_due) {
+        let is_due = |it: &Database| it.deadlines().first_field().is_some_and(|(at, _)| at <= now);
+        while let Some(db) = self.keyspace.databases().find_from(next, is_due) {
             next = db + 1;
             while ended < max
-                && let Some((at, key)) = self.databases[db].deadlines.first_field()
+                && let Some((at, key)) = self.keyspace.db(db).deadlines().first_field()
                 && at <= now
             {
                 let key = key.to_vec();
@@ -76,8 +76,8 @@ impl Keyspace {
 
     /// Ends fields of one hash whose deadlines have come, or the hash if none is left; answers how many.
     fn end_fields(&mut self, db: usize, key: &[u8], now: u64, max: usize) -> usize {
-        let Some(place) = self.find(db, key) else { return 0 };
-        let timed = self.item(place).record.value.as_timed();
+        let place = self.keyspace.find(db, key).expect("every hash in the expiry index exists");
+        let timed = self.keyspace.item(place).record.value.as_timed();
         if let Some(timed) = timed.filter(|timed| timed.is_over(now)) {
             let ended = timed.fields().entries().len();
             self.end_key(place);

@@ -4,7 +4,7 @@
 //! of what is stored. Above the room there is headroom for one request. Data may grow into half of the headroom, so that the other half
 //! is always free for a request that deletes something.
 
-use super::Keyspace;
+use super::{Replicated, State};
 
 /// The headroom is this fraction of the room: 24 MiB on a single node with 256 MiB.
 const HEADROOM_DIVISOR: u64 = 7;
@@ -29,51 +29,32 @@ const fn headroom(room: u64) -> u64 {
     if share > HEADROOM_BYTES_MIN { share } else { HEADROOM_BYTES_MIN }
 }
 
-impl Keyspace {
-    /// Estimated bytes of all keys and values.
-    pub(crate) const fn used_bytes(&self) -> u64 {
-        self.used_bytes
-    }
-
-    /// The charge for the slot tables of the databases beyond the first 16.
-    pub(crate) const fn table_bytes(&self) -> u64 {
-        self.table_bytes
-    }
-
-    /// Estimated bytes that deleting all keys would free.
-    pub(crate) const fn charged_bytes(&self) -> u64 {
-        self.used_bytes + self.table_bytes
-    }
-
+impl Replicated {
     /// Estimated bytes of the rest of the state: scripts, functions, settings, users, subscriptions and blocked requests.
     #[inline]
     pub(crate) fn metadata_bytes(&self) -> u64 {
         let code = self.scripts.size().1 + self.libraries.size().2 + self.settings.used_bytes();
-        (code + self.acl.users.used_bytes() + self.pubsub.used_bytes() + self.waiters.used_bytes())
-            as u64
+        (code
+            + self.users.used_bytes()
+            + self.subscriptions.used_bytes()
+            + self.waiters.used_bytes()) as u64
     }
 
     /// Estimated bytes of the whole state.
     #[inline]
     pub(crate) fn stored_bytes(&self) -> u64 {
-        self.charged_bytes() + self.metadata_bytes()
-    }
-
-    /// Estimated bytes of the state and of the undo list.
-    #[inline]
-    pub(crate) fn held_bytes(&self) -> u64 {
-        self.stored_bytes() + self.undo.bytes()
+        self.keyspace.charged_bytes() + self.metadata_bytes()
     }
 
     /// The limits of a request that begins now. There are none until a node has announced its room.
     #[inline]
     pub(crate) fn limits(&self) -> Limits {
         let stored = self.stored_bytes();
-        let Some(room) = self.room.least else {
+        let Some(room) = self.gateways.room_min() else {
             return Limits { stored, stored_max: u64::MAX, total_max: u64::MAX };
         };
         let headroom = headroom(room);
-        let total = (room + headroom).saturating_sub(self.room.partial_bytes);
+        let total = (room + headroom).saturating_sub(self.gateways.partial_bytes());
         Limits {
             stored,
             stored_max: total.min(room + headroom / 2).max(stored),
@@ -84,17 +65,25 @@ impl Keyspace {
 
     /// Bytes by which requests that arrive in parts would exceed the limit if they took `more` bytes; 0 if they fit.
     pub(crate) fn shortfall_of_parts(&self, more: u64) -> u64 {
-        let Some(room) = self.room.least else { return 0 };
+        let Some(room) = self.gateways.room_min() else { return 0 };
         let headroom = headroom(room);
         // Every request keeps a quarter of the headroom to run in.
         let available = (room + headroom).saturating_sub(self.stored_bytes()).max(headroom / 2);
-        (self.room.partial_bytes + more).saturating_sub(available - headroom / 4)
+        (self.gateways.partial_bytes() + more).saturating_sub(available - headroom / 4)
+    }
+}
+
+impl State {
+    /// Estimated bytes of the state and of the undo list.
+    #[inline]
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.stored_bytes() + self.pending.undo.bytes()
     }
 
     /// Bytes of keyspace notifications that the running request may produce. Notifications are not part of its budget, because they must
     /// not prevent a deletion.
     pub(crate) fn notification_bytes_max(&self) -> usize {
-        let Some(room) = self.room.least else { return NOTIFICATION_BYTES_MAX as usize };
+        let Some(room) = self.gateways.room_min() else { return NOTIFICATION_BYTES_MAX as usize };
         let headroom = headroom(room);
         let available = (room + headroom).saturating_sub(self.held_bytes()).max(headroom);
         (available / 4).min(NOTIFICATION_BYTES_MAX) as usize

@@ -6,8 +6,9 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Keyspace;
+use super::State;
 use super::pubsub::Kind;
+use super::settings::InvalidValue;
 use crate::base::cost::{self, FREE_PASSES, VISIT};
 use crate::base::error::Result;
 use crate::base::glob;
@@ -51,42 +52,39 @@ impl Class {
 
 /// The letters of `notify-keyspace-events`, in the order in which it shows them. Modules (`d`) have no events.
 const LETTERS: &[u8; 14] = b"g$lshzxetdnKEm";
-/// What `A` stands for: the first ten.
-const ALL: u64 = (1 << 10) - 1;
-const KEYSPACE: u64 = 1 << 11;
-const KEYEVENT: u64 = 1 << 12;
 
-/// What `notify-keyspace-events` says.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Classes(u64);
+bitflags::bitflags! {
+    /// The value of `notify-keyspace-events`: one bit for each of [`LETTERS`].
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub(crate) struct Classes: u64 {
+        /// The first ten letters, for which `A` stands.
+        const ALL = (1 << 10) - 1;
+        const NEW = 1 << Class::New as u64;
+        const KEYSPACE = 1 << 11;
+        const KEYEVENT = 1 << 12;
+        const MISSED = 1 << Class::Missed as u64;
+    }
+}
 
 impl Classes {
-    pub(crate) const fn from_bits(bits: u64) -> Self {
-        Self(bits)
-    }
-
-    pub(crate) const fn bits(self) -> u64 {
-        self.0
-    }
-
     /// Reads letters in any order.
-    pub(crate) fn parse(letters: &[u8]) -> Result<Self, &'static str> {
-        letters.iter().try_fold(Self(0), |classes, letter| {
+    pub(crate) fn parse(letters: &[u8]) -> Result<Self, InvalidValue> {
+        letters.iter().try_fold(Self::empty(), |classes, letter| {
             let place = LETTERS.iter().position(|known| known == letter);
             match place {
-                _ if *letter == b'A' => Ok(Self(classes.0 | ALL)),
-                Some(place) => Ok(Self(classes.0 | 1 << place)),
-                None => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
+                _ if *letter == b'A' => Ok(classes | Self::ALL),
+                Some(place) => Ok(classes | Self::from_bits_retain(1 << place)),
+                None => Err(InvalidValue::UnknownEventClass),
             }
         })
     }
 
     /// The letters as Redis shows them, which leaves out that of new keys behind an `A`.
     pub(crate) fn show(self) -> String {
-        let has_all = self.0 & ALL == ALL;
+        let has_all = self.contains(Self::ALL);
         let first = if has_all { 11 } else { 0 };
         let letters = LETTERS.iter().enumerate().skip(first);
-        let set = letters.filter(|(place, _)| self.0 >> place & 1 == 1);
+        let set = letters.filter(|(place, _)| self.bits() >> place & 1 == 1);
         has_all
             .then_some('A')
             .into_iter()
@@ -96,15 +94,15 @@ impl Classes {
 
     /// Whether anything at all is published.
     pub(crate) const fn is_on(self) -> bool {
-        self.0 & (KEYSPACE | KEYEVENT) != 0
+        self.intersects(Self::KEYSPACE.union(Self::KEYEVENT))
     }
 
     pub(crate) const fn has(self, class: Class) -> bool {
-        self.0 >> class as u64 & 1 == 1 && self.is_on()
+        self.bits() >> class as u64 & 1 == 1 && self.is_on()
     }
 }
 
-impl Keyspace {
+impl State {
     /// Something has happened to a key.
     pub(crate) fn notify(&mut self, db: usize, class: Class, event: &str, key: &[u8]) {
         if self.settings().events().has(class) {
@@ -123,7 +121,7 @@ impl Keyspace {
 
     #[inline(never)]
     fn publish_new(&mut self, db: usize, key: &[u8], now: u64, anew: bool) {
-        let old = self.find(db, key).map(|place| self.item(place).record);
+        let old = self.keyspace.find(db, key).map(|place| self.keyspace.item(place).record);
         let is_live = old.is_some_and(|old| old.is_live(now));
         if old.is_some_and(|old| old.expires_at <= now) {
             self.notify(db, Class::Expired, "expired", key);
@@ -137,14 +135,14 @@ impl Keyspace {
     }
 
     /// A message went to so many, and all patterns were looked at for that.
-    pub(crate) fn note_published(&self, channel: &[u8], receivers: usize) {
-        self.work.touch(self.matching_work(channel.len(), 0));
-        self.work.visit(receivers);
+    pub(super) fn note_published(&self, channel: &[u8], receivers: usize) {
+        self.work().touch(self.matching_work(channel.len(), 0));
+        self.work().visit(receivers);
     }
 
     /// The work of matching a channel of `channel_bytes` against all pattern subscriptions except the first `skipped`.
     fn matching_work(&self, channel_bytes: usize, skipped: usize) -> usize {
-        let patterns = self.pubsub.subscribed(Kind::Pattern).skip(skipped);
+        let patterns = self.subscriptions.subscribed(Kind::Pattern).skip(skipped);
         patterns.map(|(pattern, _)| VISIT + glob::work(pattern, channel_bytes)).sum()
     }
 
@@ -157,7 +155,7 @@ impl Keyspace {
     /// Checks, before a command runs, that the notifications for its keys stay within the limit on work.
     #[cold]
     pub(crate) fn check_notification_work(&self, keys: Keys, argv: &[&[u8]]) -> Result<()> {
-        if self.pubsub.count(Kind::Pattern) <= FREE_PASSES {
+        if self.subscriptions.count(Kind::Pattern) <= FREE_PASSES {
             return Ok(());
         }
         let keys = keys.of(argv);
@@ -170,8 +168,11 @@ impl Keyspace {
 
     /// How many keys one entry can send notifications for within the limit on work.
     pub(crate) fn notifiable_keys(&self) -> usize {
-        let patterns =
-            if self.settings().events().is_on() { self.pubsub.count(Kind::Pattern) } else { 0 };
+        let patterns = if self.settings().events().is_on() {
+            self.subscriptions.count(Kind::Pattern)
+        } else {
+            0
+        };
         (cost::EXCESS_MAX / (1 + patterns * cost::SEARCH) as u64) as usize
     }
 
@@ -181,16 +182,11 @@ impl Keyspace {
         let db = int_bytes(db as i64);
         let channel =
             |space: &[u8], name: &[u8]| -> Vec<u8> { [space, &db, b"__:", name].concat() };
-        let to_key = (KEYSPACE, channel(b"__keyspace@", key), event);
-        let to_event = (KEYEVENT, channel(b"__keyevent@", event), key);
+        let to_key = (Classes::KEYSPACE, channel(b"__keyspace@", key), event);
+        let to_event = (Classes::KEYEVENT, channel(b"__keyevent@", event), key);
         for (kind, channel, payload) in [to_key, to_event] {
-            if classes.0 & kind != 0 {
-                let bytes_max = self.notification_bytes_max();
-                let (receivers, changes) = self.pubsub.announce(&channel, payload, bytes_max);
-                self.note_published(&channel, receivers);
-                for change in changes {
-                    self.keep_change(Some(change));
-                }
+            if classes.contains(kind) {
+                self.announce(&channel, payload);
             }
         }
     }

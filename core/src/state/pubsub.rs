@@ -1,8 +1,8 @@
-//! Who is subscribed to what, on every node of the cluster, and the messages that a command has published. Part of the replicated
-//! state: a subscription begins and ends by a command of the log, so every replica counts the same receivers for a message, and
-//! knows whom of its own clients it is for. Kept in order of names; a change answers its inverse, which the undo list keeps.
+//! The subscriptions of the whole cluster, and the messages that the running request has published.
 //!
-//! The names of a node's clients hold for one incarnation of its gateway: what an earlier one has left goes when the next registers.
+//! Subscriptions are replicated: SUBSCRIBE and its variants are requests like any other. So every replica counts the same receivers for a
+//! message, and knows which of its own clients get it. A node's subscriptions end when it restarts or its session expires.
+//! Messages, including keyspace notifications, are in the undo list, so a request that is rolled back sends none.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -10,6 +10,8 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::State;
+use super::undo::Undo;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::glob;
 use crate::base::reply::Reply;
@@ -107,28 +109,32 @@ impl Counts {
     }
 }
 
-/// What was changed; `PubSub::undo` takes it back.
+/// A change of the subscriptions, which [`Subscriptions::undo`] reverses.
 #[derive(Debug)]
 pub(crate) enum Change {
     Added(Kind, Arc<[u8]>, Subscriber),
     Removed(Kind, Arc<[u8]>, Subscriber),
-    /// PUBLISH has queued a message of this many bytes.
-    Published(usize),
-    /// A keyspace notification of this many bytes was queued.
-    Announced(usize),
-    /// A subscriber has missed its first keyspace notification.
-    Missed(Subscriber),
 }
 
 impl Change {
     /// Estimated bytes that the change keeps until the request ends.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Removed(_, name, _) => name.len(),
-            Self::Published(bytes) | Self::Announced(bytes) => *bytes,
-            Self::Added(..) | Self::Missed(_) => 0,
+            Self::Added(..) => 0,
         }
     }
+}
+
+/// An addition to the messages, which [`Messages::undo`] reverses.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Queued {
+    /// A message of PUBLISH, with its estimated bytes.
+    Published(usize),
+    /// A keyspace notification, with its estimated bytes.
+    Announced(usize),
+    /// A subscriber has missed its first keyspace notification.
+    Missed(Subscriber),
 }
 
 /// A message that a command has published and that nobody has heard yet.
@@ -141,28 +147,181 @@ struct Published {
 
 type Names = BTreeMap<Arc<[u8]>, BTreeSet<Subscriber>>;
 
-/// See the file's head.
+/// All subscriptions of the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct PubSub {
-    /// By kind: who is subscribed to a name. No set is empty.
+pub(crate) struct Subscriptions {
+    /// For each kind, the subscribers of each name. No set is empty.
     names: [Names; 3],
-    /// By client: what it is subscribed to, of each kind. No client is without any.
+    /// For each client that has a subscription, its names of each kind.
     clients: BTreeMap<Subscriber, [BTreeSet<Arc<[u8]>>; 3]>,
     bytes: usize,
     digest: u128,
+    /// The number of subscriptions of all kinds.
+    count: usize,
+}
+
+/// The messages of the running request that are not addressed to their receivers yet.
+#[derive(Debug, Default)]
+pub(super) struct Messages {
     published: Vec<Published>,
     published_bytes: usize,
-    /// Subscriptions, of all kinds.
-    subscriptions: usize,
-    /// Estimated bytes of the keyspace notifications of the running request.
+    /// Estimated bytes of the request's keyspace notifications.
     announced_bytes: usize,
-    /// Subscribers that have missed a keyspace notification of the running request. They are disconnected.
+    /// Subscribers that have missed a keyspace notification of the request. They are disconnected.
     missed: BTreeSet<Subscriber>,
 }
 
-impl PubSub {
-    // ---- changes -------------------------------------------------------------------------------------------
+impl Messages {
+    fn push(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) {
+        self.published_bytes += channel.len() + payload.len();
+        self.published.push(Published {
+            is_shard,
+            channel: channel.into(),
+            payload: payload.into(),
+        });
+    }
 
+    pub(super) fn undo(&mut self, queued: Queued) {
+        match queued {
+            Queued::Missed(who) => {
+                self.missed.remove(&who);
+                return;
+            }
+            Queued::Announced(bytes) => self.announced_bytes -= bytes,
+            Queued::Published(_) => {}
+        }
+        // The messages of a transaction's earlier commands are no longer here.
+        if let Some(last) = self.published.pop() {
+            self.published_bytes -= last.channel.len() + last.payload.len();
+        }
+    }
+
+    /// Ends a request.
+    pub(super) const fn commit(&mut self) {
+        self.announced_bytes = 0;
+    }
+
+    /// Whether a subscriber has missed a keyspace notification.
+    pub(super) fn has_missed(&self) -> bool {
+        !self.missed.is_empty()
+    }
+}
+
+impl State {
+    /// Begins a subscription. Returns false if it exists.
+    pub(crate) fn subscribe(&mut self, kind: Kind, name: &[u8], who: Subscriber) -> bool {
+        self.change_subscriptions(|subscriptions| subscriptions.add(kind, name, who))
+    }
+
+    /// Ends a subscription. Returns false if it does not exist.
+    pub(crate) fn unsubscribe(&mut self, kind: Kind, name: &[u8], who: Subscriber) -> bool {
+        self.change_subscriptions(|subscriptions| subscriptions.remove(kind, name, who))
+    }
+
+    fn change_subscriptions(
+        &mut self,
+        change: impl FnOnce(&mut Subscriptions) -> Option<Change>,
+    ) -> bool {
+        self.mutate(|Self { replicated, pending, .. }| {
+            let change = change(&mut replicated.subscriptions);
+            change.map(|change| pending.undo.push(Undo::Subscription(change))).is_some()
+        })
+    }
+
+    /// Ends all subscriptions of a node between requests, and returns the clients that had any.
+    pub(crate) fn unsubscribe_node(&mut self, node: u64) -> Vec<Subscriber> {
+        self.assert_committed();
+        self.replicated.subscriptions.remove_node(node)
+    }
+
+    /// Queues a message, and returns the number of its receivers. A client counts once for the channel, and once for each pattern that
+    /// matches. `None` if the command has published too much.
+    pub(crate) fn publish(
+        &mut self,
+        is_shard: bool,
+        channel: &[u8],
+        payload: &[u8],
+    ) -> Option<usize> {
+        let (named, matched) = self.subscriptions.receivers(is_shard, channel);
+        if named + matched > 0 {
+            let (messages, bytes) = (&mut self.pending.messages, channel.len() + payload.len());
+            if !messages.published.is_empty()
+                && messages.published_bytes + bytes > PUBLISHED_BYTES_MAX
+            {
+                return None;
+            }
+            messages.push(is_shard, channel, payload);
+            self.pending
+                .undo
+                .push(Undo::Message(Queued::Published(message_bytes(bytes, named + matched))));
+        }
+        let receivers = named + if is_planted(Canary::PatternsUncounted) { 0 } else { matched };
+        self.note_published(channel, receivers);
+        Some(receivers)
+    }
+
+    /// Queues a keyspace notification. If the request's notifications would exceed their limit, the receivers miss this one and all
+    /// later ones.
+    pub(super) fn announce(&mut self, channel: &[u8], payload: &[u8]) {
+        let (named, matched) = self.subscriptions.receivers(false, channel);
+        self.note_published(channel, named + matched);
+        if named + matched == 0 {
+            return;
+        }
+        let bytes = message_bytes(channel.len() + payload.len(), named + matched);
+        let bytes_max = self.notification_bytes_max();
+        let (messages, undo) = (&mut self.pending.messages, &mut self.pending.undo);
+        if messages.missed.is_empty() && messages.announced_bytes + bytes <= bytes_max {
+            messages.announced_bytes += bytes;
+            messages.push(false, channel, payload);
+            return undo.push(Undo::Message(Queued::Announced(bytes)));
+        }
+        let subscriptions = &self.replicated.subscriptions;
+        let named = subscriptions.names[Kind::Channel as usize].get(channel).into_iter();
+        for who in named.chain(subscriptions.matching(channel).map(|(_, all)| all)).flatten() {
+            if messages.missed.insert(*who) {
+                undo.push(Undo::Message(Queued::Missed(*who)));
+            }
+        }
+    }
+
+    /// Whether [`Self::take_messages`] has any messages to take.
+    pub(crate) const fn has_published(&self) -> bool {
+        !self.pending.messages.published.is_empty()
+    }
+
+    /// Takes the queued messages, and addresses them to the clients of `nodes` that are subscribed now.
+    pub(crate) fn take_messages(&mut self, nodes: &[u64], into: &mut Vec<Delivery>) {
+        self.pending.messages.published_bytes = 0;
+        for message in core::mem::take(&mut self.pending.messages.published) {
+            let message = Arc::new(message);
+            let kind = if message.is_shard { Kind::Shard } else { Kind::Channel };
+            for node in nodes {
+                if let Some(all) = self.subscriptions.names[kind as usize].get(&*message.channel) {
+                    into.extend(delivery(*node, all, &message, None));
+                }
+                if message.is_shard {
+                    continue;
+                }
+                for (pattern, all) in self.subscriptions.matching(&message.channel) {
+                    into.extend(delivery(*node, all, &message, Some(pattern)));
+                }
+            }
+        }
+    }
+
+    /// Whether [`Self::take_missed`] has any subscribers to take.
+    pub(crate) fn has_missed(&self) -> bool {
+        self.pending.messages.has_missed()
+    }
+
+    /// Takes the subscribers that have missed a keyspace notification.
+    pub(crate) fn take_missed(&mut self) -> BTreeSet<Subscriber> {
+        core::mem::take(&mut self.pending.messages.missed)
+    }
+}
+
+impl Subscriptions {
     /// Begins a subscription; none if there is one already.
     pub(crate) fn add(&mut self, kind: Kind, name: &[u8], who: Subscriber) -> Option<Change> {
         let names = &mut self.names[kind as usize];
@@ -174,13 +333,13 @@ impl PubSub {
         names.entry(Arc::clone(&name)).or_default().insert(who);
         self.clients.entry(who).or_default()[kind as usize].insert(Arc::clone(&name));
         self.bytes += cost(&name);
-        self.subscriptions += 1;
+        self.count += 1;
         self.digest = self.digest.wrapping_add(term(kind, &name, who));
         Some(Change::Added(kind, name, who))
     }
 
     /// Ends a subscription; none if there is none.
-    pub(crate) fn remove(&mut self, kind: Kind, name: &[u8], who: Subscriber) -> Option<Change> {
+    fn remove(&mut self, kind: Kind, name: &[u8], who: Subscriber) -> Option<Change> {
         let names = &mut self.names[kind as usize];
         let (known, _) = names.get_key_value(name)?;
         let name = Arc::clone(known);
@@ -198,13 +357,13 @@ impl PubSub {
             }
         }
         self.bytes -= cost(&name);
-        self.subscriptions -= 1;
+        self.count -= 1;
         self.digest = self.digest.wrapping_sub(term(kind, &name, who));
         Some(Change::Removed(kind, name, who))
     }
 
     /// Nobody is subscribed on this node any more; answers who was.
-    pub(crate) fn remove_node(&mut self, node: u64) -> Vec<Subscriber> {
+    fn remove_node(&mut self, node: u64) -> Vec<Subscriber> {
         let range = Subscriber::first_of(node)..=Subscriber::last_of(node);
         let gone: Vec<Subscriber> = self.clients.range(range).map(|(who, _)| *who).collect();
         for who in &gone {
@@ -217,73 +376,9 @@ impl PubSub {
         gone
     }
 
-    /// Keeps a message for whoever is subscribed now, and answers how many receive it: those subscribed to the channel, and once
-    /// more each one subscribed to a pattern that it matches. None if the command has published too much.
-    pub(crate) fn publish(
-        &mut self,
-        is_shard: bool,
-        channel: &[u8],
-        payload: &[u8],
-    ) -> Option<(usize, Option<Change>)> {
-        let (named, matched) = self.receivers(is_shard, channel);
-        if named + matched == 0 {
-            return Some((0, None));
-        }
-        let bytes = channel.len() + payload.len();
-        if !self.published.is_empty() && self.published_bytes + bytes > PUBLISHED_BYTES_MAX {
-            return None;
-        }
-        self.keep(is_shard, channel, payload);
-        let change = Change::Published(message_bytes(bytes, named + matched));
-        let matched = if is_planted(Canary::PatternsUncounted) { 0 } else { matched };
-        Some((named + matched, Some(change)))
-    }
-
-    /// Queues a keyspace notification, and returns the number of its receivers and the changes to undo. If the request's notifications
-    /// would exceed `bytes_max`, the receivers miss this one and all later ones.
-    pub(crate) fn announce(
-        &mut self,
-        channel: &[u8],
-        payload: &[u8],
-        bytes_max: usize,
-    ) -> (usize, Vec<Change>) {
-        let (named, matched) = self.receivers(false, channel);
-        let receivers = named + matched;
-        if receivers == 0 {
-            return (0, Vec::new());
-        }
-        let bytes = message_bytes(channel.len() + payload.len(), receivers);
-        if self.missed.is_empty() && self.announced_bytes + bytes <= bytes_max {
-            self.announced_bytes += bytes;
-            self.keep(false, channel, payload);
-            return (receivers, vec![Change::Announced(bytes)]);
-        }
-        let named = self.names[Kind::Channel as usize].get(channel).into_iter();
-        let all = named.chain(self.matching(channel).map(|(_, all)| all)).flatten();
-        let new: BTreeSet<Subscriber> =
-            all.copied().filter(|who| !self.missed.contains(who)).collect();
-        self.missed.extend(&new);
-        (receivers, new.into_iter().map(Change::Missed).collect())
-    }
-
-    /// Ends a request.
-    pub(crate) const fn commit(&mut self) {
-        self.announced_bytes = 0;
-    }
-
-    /// Whether a subscriber has missed a keyspace notification.
-    pub(crate) fn has_missed(&self) -> bool {
-        !self.missed.is_empty()
-    }
-
-    /// Takes the subscribers that have missed a keyspace notification.
-    pub(crate) fn take_missed(&mut self) -> BTreeSet<Subscriber> {
-        core::mem::take(&mut self.missed)
-    }
-
     /// Estimated bytes of all subscriptions.
     pub(crate) const fn used_bytes(&self) -> usize {
-        2 * self.bytes + self.subscriptions * (SUBSCRIPTION_MEMORY_BYTES - 2 * SUBSCRIPTION_BYTES)
+        2 * self.bytes + self.count * (SUBSCRIPTION_MEMORY_BYTES - 2 * SUBSCRIPTION_BYTES)
     }
 
     /// How many are subscribed to a channel, and how many to patterns that it matches.
@@ -295,58 +390,12 @@ impl PubSub {
         (self.subscribers(Kind::Channel, channel), matched)
     }
 
-    fn keep(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) {
-        self.published_bytes += channel.len() + payload.len();
-        self.published.push(Published {
-            is_shard,
-            channel: channel.into(),
-            payload: payload.into(),
-        });
-    }
-
-    /// Takes a change back.
-    pub(crate) fn undo(&mut self, change: Change) {
-        match change {
-            Change::Added(kind, name, who) => drop(self.remove(kind, &name, who)),
-            Change::Removed(kind, name, who) => drop(self.add(kind, &name, who)),
-            Change::Missed(who) => drop(self.missed.remove(&who)),
-            Change::Published(_) | Change::Announced(_) => {
-                if let Change::Announced(bytes) = change {
-                    self.announced_bytes -= bytes;
-                }
-                // The messages of a transaction's earlier commands are no longer here.
-                if let Some(last) = self.published.pop() {
-                    self.published_bytes -= last.channel.len() + last.payload.len();
-                }
-            }
-        }
-    }
-
-    // ---- delivery ------------------------------------------------------------------------------------------
-
-    /// Whether a command has published something that nobody has heard yet.
-    pub(crate) const fn has_published(&self) -> bool {
-        !self.published.is_empty()
-    }
-
-    /// What was published, for the clients of these nodes as they are subscribed now.
-    pub(crate) fn deliver(&mut self, nodes: &[u64], into: &mut Vec<Delivery>) {
-        self.published_bytes = 0;
-        for message in core::mem::take(&mut self.published) {
-            let message = Arc::new(message);
-            let kind = if message.is_shard { Kind::Shard } else { Kind::Channel };
-            for node in nodes {
-                if let Some(all) = self.names[kind as usize].get(&*message.channel) {
-                    into.extend(delivery(*node, all, &message, None));
-                }
-                if message.is_shard {
-                    continue;
-                }
-                for (pattern, all) in self.matching(&message.channel) {
-                    into.extend(delivery(*node, all, &message, Some(pattern)));
-                }
-            }
-        }
+    pub(super) fn undo(&mut self, change: Change) {
+        let inverse = match change {
+            Change::Added(kind, name, who) => self.remove(kind, &name, who),
+            Change::Removed(kind, name, who) => self.add(kind, &name, who),
+        };
+        assert!(inverse.is_some(), "later changes of a subscription are undone first");
     }
 
     fn matching<'a>(
@@ -356,8 +405,6 @@ impl PubSub {
         let patterns = self.names[Kind::Pattern as usize].iter();
         patterns.filter(move |(pattern, _)| glob::matches(pattern, channel))
     }
-
-    // ---- facts ---------------------------------------------------------------------------------------------
 
     /// Names of a kind that somebody is subscribed to, in order, with how many are.
     pub(crate) fn subscribed(&self, kind: Kind) -> impl Iterator<Item = (&Arc<[u8]>, usize)> {

@@ -4,8 +4,9 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 
+use super::State;
 use super::undo::Undo;
-use super::{Keyspace, Place};
+use crate::keyspace::Place;
 use crate::types::value::{Record, RecordRef, Value};
 
 /// Keys whose values are older than the command being applied, though they came there with it: what takes the command back needs them.
@@ -41,30 +42,32 @@ impl Moved {
     }
 }
 
-impl Keyspace {
+impl State {
     /// Adds a key to [`Moved`], or removes it because its old value is now in the undo list or under another name.
     pub(super) fn list_renamed(&mut self, db: usize, key: Box<[u8]>, is_listed: bool) {
-        let was_listed = self.moved.set(db, &key, is_listed);
+        let was_listed = self.pending.moved.set(db, &key, is_listed);
         if was_listed != is_listed {
-            self.undo.push(Undo::Renamed { db, key, was_listed });
+            self.pending.undo.push(Undo::Renamed { db, key, was_listed });
         }
     }
 
     /// Moves the value and the deadline of a key to the key `to` in database `db`, and replaces what is there.
     pub(crate) fn rename(&mut self, from: Place, db: usize, to: &[u8]) {
-        self.touch(); // what came with the command before is not of this one
-        self.tell_change_at(from); // before the other, as in Redis
-        let item = self.item(from);
-        let expires_at = item.record.expires_at;
-        let is_passing = self.is_passing(from.db, item.record.granted, || item.key);
-        self.put(db, to, Value::default(), expires_at);
-        if !is_passing {
-            self.list_renamed(db, to.into(), true);
-        }
-        let to = self.find(db, to).expect("it was put there");
-        self.hand_over(from, to);
-        self.undo.push(Undo::Moved { from, to });
-        self.remove(from);
+        self.mutate(|state| {
+            state.touch(); // so that the values of earlier commands do not count as intermediate
+            state.track_change_at(from); // the source comes first, as in Redis
+            let item = state.keyspace.item(from);
+            let expires_at = item.record.expires_at;
+            let is_intermediate = state.is_intermediate(from.db, item.record.granted, || item.key);
+            state.put(db, to, Value::default(), expires_at);
+            if !is_intermediate {
+                state.list_renamed(db, to.into(), true);
+            }
+            let to = state.keyspace.find(db, to).expect("it was put there");
+            state.hand_over(from, to);
+            state.pending.undo.push(Undo::Moved { from, to });
+            state.remove(from);
+        });
     }
 
     /// Moves a value from one item to another, and leaves an empty one behind; nothing else of them changes.
@@ -74,9 +77,9 @@ impl Keyspace {
     }
 
     fn exchange_value(&mut self, place: Place, value: Value) -> Value {
-        let record = self.item(place).record;
+        let record = self.keyspace.item(place).record;
         let RecordRef { expires_at, changed, granted, lock_ttl, .. } = record;
-        self.exchange(place, Record { value, expires_at, changed, granted, lock_ttl }).value
+        self.replace(place, Record { value, expires_at, changed, granted, lock_ttl }).value
     }
 }
 
@@ -89,28 +92,28 @@ mod tests {
     /// A script that takes over a queue and works through it keeps what the queue was, once, and gets it back if it is undone.
     #[test]
     fn what_was_taken_over_is_kept_once() {
-        let mut keyspace = Keyspace::new();
+        let mut state = State::default();
         let mut queue = List::default();
         (0..3000).for_each(|_| queue.push(End::Right, b"one of many elements"));
-        keyspace.set(0, b"queue", Value::List(queue), 77);
-        keyspace.set(0, b"taken", Value::string(b"in the way"), NEVER);
-        keyspace.commit();
-        let before = (keyspace.db(0).digest(), keyspace.held_bytes());
-        let place = keyspace.find(0, b"queue").expect("it was set");
-        keyspace.rename(place, 0, b"taken");
-        assert!(keyspace.held_bytes() < before.1 + 2000, "it is not there twice");
-        assert!(keyspace.find(0, b"queue").is_none());
+        state.set(0, b"queue", Value::List(queue), 77);
+        state.set(0, b"taken", Value::string(b"in the way"), NEVER);
+        state.commit();
+        let before = (state.keyspace.db(0).digest(), state.held_bytes());
+        let place = state.keyspace.find(0, b"queue").expect("it was set");
+        state.rename(place, 0, b"taken");
+        assert!(state.held_bytes() < before.1 + 2000, "it is not there twice");
+        assert!(state.keyspace.find(0, b"queue").is_none());
         for _ in 0..2900 {
-            let place = keyspace.find(0, b"taken").expect("it has the other's value");
-            keyspace.change(place, |value| match value {
+            let place = state.keyspace.find(0, b"taken").expect("it has the other's value");
+            state.change(place, |value| match value {
                 Value::List(list) => (drop(list.remove(0)), true),
                 _ => panic!("it is the queue"),
             });
-            assert!(keyspace.buried() < 100);
+            assert!(state.unfreed() < 100);
         }
-        keyspace.roll_back(0);
-        assert_eq!((keyspace.db(0).digest(), keyspace.held_bytes()), before);
-        let place = keyspace.find(0, b"queue").expect("it is back");
-        assert_eq!(keyspace.item(place).record.expires_at, 77);
+        state.roll_back(0);
+        assert_eq!((state.keyspace.db(0).digest(), state.held_bytes()), before);
+        let place = state.keyspace.find(0, b"queue").expect("it is back");
+        assert_eq!(state.keyspace.item(place).record.expires_at, 77);
     }
 }

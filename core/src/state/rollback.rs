@@ -1,146 +1,198 @@
-//! Rolls back a command, a script or a request. A request that runs again finds the state as it was.
+//! Rolls back a command, a script or a request, and decides whether that is possible after a panic.
+//!
+//! The undo list matches the state between two changes, but not in the middle of one. So a panic in a command handler is rolled back and
+//! becomes an error reply, whereas a panic inside a change stops the node (`docs/decisions/2026-12-27-a-torn-change-stops-the-node.md`).
 
+use super::State;
 use super::local::stats::Lookups;
 use super::undo::{Kept, Undo};
-use super::waiters::Waiter;
-use super::{Keyspace, Place, WHOLE};
-use crate::base::key_hash::hash_of;
-use crate::keyspace::slot::Removal;
-use crate::types::digest::rehashed_range;
+use crate::keyspace::slot::UNREADABLE;
+use crate::types::value_reader::is_intact;
 
 /// The point to which a script or a request is rolled back.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Start {
-    /// Of the undo list: what was changed since can be taken back by itself as well.
-    pub(crate) mark: usize,
+pub(crate) struct Savepoint {
+    /// The length of the undo list.
+    mark: usize,
     copied: u64,
     denials: usize,
     lookups: Lookups,
-    signals: usize,
+    ready: usize,
+    committed_revision: u64,
+    /// The revision and the bytes of all keys, which the rollback must reproduce.
+    expected: (u64, u64),
 }
 
-impl Keyspace {
-    /// Undoes everything since `mark`, exactly.
-    pub(crate) fn roll_back(&mut self, mark: usize) {
-        while self.undo.len() > mark {
-            let Some(undo) = self.undo.pop() else { return };
-            self.undo_one(undo);
-        }
-        self.telling.touches.roll_back(mark);
+/// Marks the state as torn if it is dropped, which happens only while a panic unwinds.
+struct TearGuard<'a>(&'a mut State);
+
+impl Drop for TearGuard<'_> {
+    fn drop(&mut self) {
+        self.0.pending.is_torn = true;
+    }
+}
+
+impl State {
+    /// Runs `change`, during which the undo list does not match the state. It costs nothing unless `change` panics.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // the guard must disappear from the path of SET
+    pub(super) fn mutate<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        let guard = TearGuard(self);
+        let outcome = change(guard.0);
+        core::mem::forget(guard);
+        outcome
     }
 
-    fn undo_one(&mut self, undo: Undo) {
+    /// Must be called when a panic of a command was caught, before the rollback. Panics again, and so stops the node, unless the
+    /// rollback will restore the state.
+    #[cold]
+    pub(crate) fn assert_can_roll_back(&mut self) {
+        self.assert_readable();
+        assert!(
+            !self.pending.is_torn,
+            "a change of the state failed half-way and cannot be undone"
+        );
+        if let Some(place) = self.pending.edit_in_progress.take() {
+            // The journal has put the value back, but the panic may have come from inside one of its trees.
+            assert!(
+                is_intact(self.keyspace.item(place)),
+                "a change of a collection failed half-way and could not be undone"
+            );
+        }
+    }
+
+    /// Stops the node if a lookup has met an unreadable item, and its panic was caught.
+    #[inline]
+    pub(super) fn assert_readable(&self) {
+        assert!(self.keyspace.unreadable().is_none(), "{UNREADABLE}");
+    }
+
+    /// Asserts that no request has uncommitted changes.
+    #[inline]
+    pub(crate) fn assert_committed(&self) {
+        assert!(self.mark() == 0, "the previous request has committed or rolled back");
+    }
+
+    /// The length of the undo list, for [`Self::roll_back`].
+    pub(crate) const fn mark(&self) -> usize {
+        self.pending.undo.len()
+    }
+
+    /// Undoes all changes since `mark`, exactly.
+    pub(crate) fn roll_back(&mut self, mark: usize) {
+        self.mutate(|state| {
+            while state.mark() > mark {
+                let undo = state.pending.undo.pop();
+                state.undo(undo);
+            }
+        });
+        self.local.tracking.roll_back(mark);
+    }
+
+    fn undo(&mut self, undo: Undo) {
+        let Self { replicated, pending, local } = self;
+        let keyspace = &mut replicated.keyspace;
         match undo {
             Undo::Revision(revision) => {
-                self.revision = revision;
-                (self.touched, self.first_revision) = (false, u64::MAX);
+                replicated.revision = revision;
+                (pending.has_revision, pending.first_revision) = (false, u64::MAX);
             }
-            Undo::Pushed { db, slot } => {
-                let position = self.databases[db].slots.at(slot).len() - 1;
-                let item = self.take_out(Place { db, slot, position });
-                item.record.value.bury(&mut self.reclaim.grave);
+            Undo::Pushed(place) => {
+                let len = keyspace.db(place.db).slots().at(place.slot).len();
+                assert_eq!(place.position + 1, len, "later keys of the slot are undone first");
+                keyspace.remove(place).record.value.bury(local.lazy_free.queue());
             }
             Undo::Replaced { place, mut old, kept } => {
                 if kept == Kept::Husk {
                     self.restore_husk(place, &mut old.value);
                 }
-                let new = self.exchange(place, old);
-                new.value.bury(&mut self.reclaim.grave);
+                self.replace(place, old).value.bury(self.local.lazy_free.queue());
             }
             Undo::Retimed { place, expires_at, changed } => {
-                self.retime(place, expires_at, changed);
+                keyspace.set_deadline(place, expires_at, changed, &pending.work);
+                self.note_write(place);
             }
             Undo::Removed(_) => {
-                let Removal { db, slot, position, deleted_at, item: old } = self.undo.pop_removal();
-                let place = Place { db, slot, position };
-                let database = &mut self.databases[place.db];
-                database.set_deleted_at(place.slot, deleted_at);
-                database.freeze(place.slot, Some(place.position));
-                let mut slot = database.slots.at_mut(place.slot);
-                slot.swap_insert(self.hash_key, place.position, old);
-                database.count(place.slot, true);
-                self.join(place, WHOLE, 0);
-                self.update_tables(place);
+                let place = keyspace.put_back(pending.undo.pop_removal(), &pending.work);
+                self.note_write(place);
             }
-            Undo::Overwritten { place, facts, length, offset, bytes, is_first } => {
+            Undo::Overwritten { place, revisions, length, offset, bytes, is_first } => {
                 if is_first {
-                    let hash = hash_of(self.hash_key, self.item(place).key);
-                    self.edited.remove(&hash);
+                    pending.edited.remove(&keyspace.hash(keyspace.item(place).key));
                 }
-                let edited = self.item(place).record.value.as_string().map_or(0, <[u8]>::len);
-                let range = rehashed_range((length, edited), offset..offset + bytes.len());
-                let left = self.leave(place, range);
-                let expires_at = self.item(place).record.expires_at;
-                let mut slot = self.slot_mut(place);
-                slot.edit_string(place.position, length, offset, &bytes);
-                slot.set_facts(place.position, (expires_at, facts.0, facts.1));
-                self.join(place, range, left);
+                keyspace.edit_string(place, length, (offset, &bytes), revisions, &pending.work);
+                self.note_write(place);
             }
             Undo::Moved { from, to } => self.hand_over(to, from),
-            Undo::Renamed { db, key, was_listed } => drop(self.moved.set(db, &key, was_listed)),
-            Undo::Flushed { db, old, .. } => {
-                self.used_bytes += old.used_bytes;
-                self.table_bytes += old.table_bytes;
-                self.locks.count_all(&old.locks, true);
-                self.databases[db] = *old;
-            }
-            Undo::Blocked(number) => self.waiters.take_back(number),
+            Undo::Renamed { db, key, was_listed } => drop(pending.moved.set(db, &key, was_listed)),
+            Undo::Flushed { db, old, .. } => keyspace.unflush(db, *old),
             Undo::Swapped { one, other, swapped_at } => {
-                self.databases.swap(one, other);
-                self.moved.swap(one, other);
-                (self.databases[one].swapped_at, self.databases[other].swapped_at) = swapped_at;
-                self.update_charge(one);
-                self.update_charge(other);
+                keyspace.swap(one, other, swapped_at);
+                pending.moved.swap(one, other);
             }
-            Undo::Script(change) => self.scripts.undo(change),
-            Undo::ScriptsFlushed(scripts) => self.scripts = *scripts,
-            Undo::Library(change) => self.libraries.undo(change),
+            Undo::Blocked(number) => replicated.waiters.take_back(number),
+            Undo::Script(change) => replicated.scripts.undo(change),
+            Undo::ScriptsFlushed(scripts) => replicated.scripts = *scripts,
+            Undo::Library(change) => replicated.libraries.undo(change),
             Undo::Configured(old, exhausted_at) => drop(self.adopt(*old, exhausted_at)),
-            Undo::PubSub(change) => self.pubsub.undo(change),
-            Undo::User(change) => self.restore_user(change),
+            Undo::Subscription(change) => replicated.subscriptions.undo(change),
+            Undo::Message(queued) => pending.messages.undo(queued),
+            Undo::User(change) => {
+                replicated.users.undo(change);
+                pending.changed_users.pop();
+            }
         }
     }
 
     /// Starts a script, which can be rolled back without the rest of its request. Pass the result to [`Self::end_script`].
     pub(crate) const fn begin_script(&mut self) -> u64 {
-        core::mem::replace(&mut self.first_revision, u64::MAX)
+        core::mem::replace(&mut self.pending.first_revision, u64::MAX)
     }
 
     /// Ends the script that [`Self::begin_script`] started.
     pub(crate) fn end_script(&mut self, first_revision: u64) {
-        self.first_revision = self.first_revision.min(first_revision);
-    }
-
-    /// Blocks a request. A rollback removes it again.
-    pub(crate) fn add_waiter(&mut self, waiter: Waiter) {
-        self.undo.push(Undo::Blocked(self.waiters.next_number()));
-        self.waiters.add(waiter);
+        self.pending.first_revision = self.pending.first_revision.min(first_revision);
     }
 
     #[inline]
-    pub(crate) fn start(&self) -> Start {
-        Start {
+    pub(crate) fn savepoint(&self) -> Savepoint {
+        Savepoint {
             mark: self.mark(),
-            copied: self.undo.copied(),
-            denials: self.acl.denials.len(),
-            lookups: self.telling.lookups(),
-            signals: self.ready.len(),
+            copied: self.pending.undo.copied(),
+            denials: self.pending.denials.len(),
+            lookups: self.local.stats.lookups(),
+            ready: self.pending.ready.len(),
+            committed_revision: self.pending.committed_revision,
+            expected: (self.revision, self.keyspace.charged_bytes()),
         }
     }
 
-    /// Undoes the changes since `start`, and releases their charge.
-    pub(crate) fn take_back(&mut self, start: Start) {
-        self.roll_back(start.mark);
-        self.undo.forget_copies(start.copied);
+    /// Whether anything was changed since `savepoint`.
+    pub(crate) const fn has_changed_since(&self, savepoint: &Savepoint) -> bool {
+        self.mark() != savepoint.mark
     }
 
-    /// Goes back there.
-    pub(crate) fn rewind(&mut self, start: Start) {
-        self.take_back(start);
-        self.acl.denials.truncate(start.denials);
-        self.telling.forget_lookups(start.lookups);
-        for key in self.ready.drain(start.signals.min(self.ready.len())..) {
-            self.signalled.remove(&key);
-        }
+    /// Undoes the changes since `savepoint`, and releases their charge.
+    pub(crate) fn take_back(&mut self, savepoint: Savepoint) {
+        self.mutate(|state| {
+            state.roll_back(savepoint.mark);
+            state.pending.undo.forget_copies(savepoint.copied);
+            // Eviction commits in the middle of its request.
+            if state.pending.committed_revision == savepoint.committed_revision {
+                let found = (state.revision, state.keyspace.charged_bytes());
+                assert_eq!(
+                    found, savepoint.expected,
+                    "a rollback restores the revision and the memory estimate"
+                );
+            }
+        });
+    }
+
+    /// Like [`Self::take_back`], and also forgets the denials, lookups and ready keys since `savepoint`, so that the request can run again.
+    pub(crate) fn rewind(&mut self, savepoint: Savepoint) {
+        self.take_back(savepoint);
+        self.pending.denials.truncate(savepoint.denials);
+        self.local.stats.forget_lookups(savepoint.lookups);
+        self.pending.ready.truncate(savepoint.ready);
     }
 }

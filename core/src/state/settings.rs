@@ -1,13 +1,16 @@
 //! Settings that are part of the replicated state, for they change what is replied or published on every node: one row each in `TABLE`,
 //! which CONFIG GET and CONFIG SET, snapshots and the digest read. What concerns one node alone is none of them (`server/src/config.rs`).
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::State;
 use super::eviction::{KeyPatterns, Order, Policy};
 use super::local::lru::Noted;
 use super::notify::{Class, Classes};
+use super::undo::Undo;
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{parse_int, parse_memory};
 use crate::spec::args::keyword;
@@ -24,12 +27,35 @@ const PROTECTED_KEYS: &str = "evict-protect-keys";
 /// Its number in snapshots and in the bootstrap entry. The text is stored as consecutive values, the last one padded with zeros.
 const PROTECTED_KEYS_NUMBER: u8 = 132;
 
+/// Why a setting cannot have a value. Most texts are those of Redis.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidValue {
+    #[error("argument couldn't be parsed into an integer")]
+    NotAnInteger,
+    #[error("argument must be between {least} and {most} inclusive")]
+    OutOfRange { least: i64, most: i64 },
+    #[error("argument must be a memory value")]
+    NotMemory,
+    #[error("argument must be 'yes' or 'no'")]
+    NotYesOrNo,
+    #[error("argument(s) must be one of the following: {}", .0.join(", "))]
+    NotOneOf(Vec<&'static str>),
+    #[error("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")]
+    UnknownEventClass,
+    #[error("the patterns must not exceed {bytes_max} bytes")]
+    PatternsTooLong { bytes_max: usize },
+    #[error("the patterns must be UTF-8 without NUL; use ? for other bytes")]
+    PatternsNotText,
+    #[error("the pattern '{0}' is too complex")]
+    PatternTooComplex(String),
+}
+
 /// A setting. Its value is a number, whatever people write.
 struct Setting {
     name: &'static str,
     default: u64,
-    /// Why it can't be so is a text of Redis.
-    parse: fn(&[u8]) -> core::result::Result<u64, String>,
+
+    parse: fn(&[u8]) -> Result<u64, InvalidValue>,
     show: fn(u64) -> String,
 }
 
@@ -39,7 +65,7 @@ const TABLE: [Setting; 13] = [
         name: "notify-keyspace-events",
         default: 0,
         parse: |letters| Ok(Classes::parse(letters)?.bits()),
-        show: |bits| Classes::from_bits(bits).show(),
+        show: |bits| Classes::from_bits_retain(bits).show(),
     },
     Setting {
         name: "script-instructions-max",
@@ -135,7 +161,7 @@ impl Default for Settings {
 impl Settings {
     /// Which events of keys are published.
     pub(crate) const fn events(&self) -> Classes {
-        Classes::from_bits(self.values[0])
+        Classes::from_bits_retain(self.values[0])
     }
 
     /// Whether it is told that a key was read which is not there: reads go through the log then.
@@ -224,7 +250,8 @@ impl Settings {
     /// Sets one to what CONFIG SET says; none if its name is none of these.
     pub fn set(&mut self, name: &[u8], value: &[u8]) -> Option<Result<()>> {
         if name.eq_ignore_ascii_case(PROTECTED_KEYS.as_bytes()) {
-            let patterns = KeyPatterns::parse(value).map_err(|why| refusal(PROTECTED_KEYS, &why));
+            let patterns =
+                KeyPatterns::parse(value).map_err(|why| refusal(PROTECTED_KEYS, &why.to_string()));
             return Some(patterns.map(|patterns| self.protected_keys = patterns));
         }
         let mut rows = TABLE.iter().zip(&mut self.values);
@@ -235,7 +262,7 @@ impl Settings {
                 *own = value;
                 Ok(())
             }
-            Err(why) => Err(refusal(setting.name, &why)),
+            Err(why) => Err(refusal(setting.name, &why.to_string())),
         })
     }
 
@@ -287,6 +314,28 @@ impl Settings {
     }
 }
 
+impl State {
+    /// Changes the replicated settings. `databases` stays high enough to include every database that contains keys.
+    pub(crate) fn configure(&mut self, mut settings: Settings) {
+        settings.raise_databases(self.keyspace.databases().in_use().last().map_or(0, |db| db + 1));
+        self.mutate(|state| {
+            // The new settings may allow the eviction of keys that were protected.
+            let (old, exhausted_at) = state.adopt(settings, u64::MAX);
+            state.pending.undo.push(Undo::Configured(Box::new(old), exhausted_at));
+        });
+    }
+
+    /// Replaces the settings and `exhausted_at`, which depends on them. Returns the previous values.
+    pub(super) fn adopt(&mut self, settings: Settings, exhausted_at: u64) -> (Settings, u64) {
+        let Self { replicated, local, .. } = self;
+        if local.lru.note(settings.noted()) {
+            replicated.keyspace.reset_lru_words(local.lru.first());
+        }
+        let old = core::mem::replace(&mut replicated.settings, settings);
+        (old, core::mem::replace(&mut replicated.exhausted_at, exhausted_at))
+    }
+}
+
 /// What CONFIG SET answers if a setting can't have a value.
 pub fn refusal(name: &str, why: &str) -> ReplyError {
     ReplyError::made(format!(
@@ -299,15 +348,15 @@ pub fn unknown(name: &str) -> ReplyError {
     ReplyError::made(format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"))
 }
 
-fn memory(text: &[u8]) -> core::result::Result<u64, String> {
-    parse_memory(text).ok_or_else(|| "argument must be a memory value".into())
+fn memory(text: &[u8]) -> Result<u64, InvalidValue> {
+    parse_memory(text).ok_or(InvalidValue::NotMemory)
 }
 
-fn yes_or_no(text: &[u8]) -> core::result::Result<u64, String> {
+fn yes_or_no(text: &[u8]) -> Result<u64, InvalidValue> {
     match keyword(text).as_slice() {
         b"YES" => Ok(1),
         b"NO" => Ok(0),
-        _ => Err("argument must be 'yes' or 'no'".into()),
+        _ => Err(InvalidValue::NotYesOrNo),
     }
 }
 
@@ -315,11 +364,11 @@ fn yes_no(is: bool) -> String {
     if is { "yes" } else { "no" }.into()
 }
 
-fn number(text: &[u8], least: i64, most: i64) -> core::result::Result<u64, String> {
-    let number = parse_int(text).ok_or("argument couldn't be parsed into an integer")?;
+fn number(text: &[u8], least: i64, most: i64) -> Result<u64, InvalidValue> {
+    let number = parse_int(text).ok_or(InvalidValue::NotAnInteger)?;
     let is_within = (least..=most).contains(&number);
     let number = u64::try_from(number).ok().filter(|_| is_within);
-    number.ok_or_else(|| format!("argument must be between {least} and {most} inclusive"))
+    number.ok_or(InvalidValue::OutOfRange { least, most })
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@
 use alloc::boxed::Box;
 use alloc::vec::{Drain, Vec};
 
+use super::pubsub;
 use super::settings::Settings;
-use super::{Database, Place, is_charged, pubsub};
 use crate::acl;
 use crate::keyspace::slot::{Removal, Removals};
+use crate::keyspace::{Database, Place, is_charged};
 use crate::script::cache::{self, Scripts};
 use crate::script::functions;
 use crate::types::value::{Content, Record};
@@ -22,7 +23,7 @@ const COPIED_BYTES: u64 = 2048;
 
 /// How a value is kept in whose place there is another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kept {
+pub(super) enum Kept {
     /// The two have nothing in common.
     Whole,
     /// The new one was made of it: trees share what has not changed.
@@ -33,12 +34,10 @@ pub(crate) enum Kept {
 
 /// Inverses, applied in reverse order.
 #[derive(Debug)]
-pub(crate) enum Undo {
+pub(super) enum Undo {
     Revision(u64),
-    Pushed {
-        db: usize,
-        slot: u16,
-    },
+    /// A key was added at the end of its slot.
+    Pushed(Place),
     Replaced {
         place: Place,
         old: Record,
@@ -55,7 +54,8 @@ pub(crate) enum Undo {
     /// The string was `length` bytes long and held `bytes` from `offset` on.
     Overwritten {
         place: Place,
-        facts: (u64, u64),
+        /// `changed` and `granted`.
+        revisions: (u64, u64),
         length: usize,
         offset: usize,
         bytes: Box<[u8]>,
@@ -89,9 +89,10 @@ pub(crate) enum Undo {
     Script(cache::Change),
     ScriptsFlushed(Box<Scripts>),
     Library(functions::Change),
-    /// The previous settings, and the previous `Room::exhausted_at`.
+    /// The previous settings, and the previous `Replicated::exhausted_at`.
     Configured(Box<Settings>, u64),
-    PubSub(pubsub::Change),
+    Subscription(pubsub::Change),
+    Message(pubsub::Queued),
     User(acl::Change),
 }
 
@@ -109,7 +110,7 @@ impl Undo {
             }
             // A deletion keeps exactly what the state releases, and notifications have a limit of their own.
             Self::Removed(_)
-            | Self::PubSub(pubsub::Change::Announced(_) | pubsub::Change::Missed(_)) => {
+            | Self::Message(pubsub::Queued::Announced(_) | pubsub::Queued::Missed(_)) => {
                 return (0, 0);
             }
             Self::Overwritten { bytes, .. } => (bytes.len() as u64, 0),
@@ -125,7 +126,8 @@ impl Undo {
             Self::ScriptsFlushed(scripts) => (scripts.size().1 as u64, 0),
             Self::Library(change) => (change.bytes() as u64, 0),
             Self::Configured(old, _) => ((size_of::<Settings>() + old.used_bytes()) as u64, 0),
-            Self::PubSub(change) => (change.bytes() as u64, 0),
+            Self::Subscription(change) => (change.bytes() as u64, 0),
+            Self::Message(pubsub::Queued::Published(bytes)) => (*bytes as u64, 0),
             Self::User(change) => (change.bytes() as u64, 0),
             _ => (0, 0),
         };
@@ -135,7 +137,7 @@ impl Undo {
 
 /// The inverses of the running request, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct UndoList {
+pub(super) struct UndoList {
     list: Vec<Undo>,
     removals: Removals,
     /// Inverses, with each deleted key counted as one.
@@ -147,13 +149,13 @@ pub(crate) struct UndoList {
 }
 
 impl UndoList {
-    pub(crate) const fn len(&self) -> usize {
+    pub(super) const fn len(&self) -> usize {
         self.len
     }
 
     #[inline(always)]
     #[allow(clippy::inline_always)] // its kind is known where it is made, and so it is written once
-    pub(crate) fn push(&mut self, undo: Undo) {
+    pub(super) fn push(&mut self, undo: Undo) {
         let (kept, shared) = undo.bytes();
         self.kept += kept;
         self.shared += shared;
@@ -162,7 +164,7 @@ impl UndoList {
     }
 
     /// Records that a key was deleted.
-    pub(crate) fn push_removal(&mut self, removal: Removal) {
+    pub(super) fn push_removal(&mut self, removal: Removal) {
         self.kept += removal.item.as_ref().used_bytes();
         self.len += 1;
         self.removals.push(removal);
@@ -173,58 +175,59 @@ impl UndoList {
     }
 
     /// Takes the deleted key for which [`Self::pop`] has just returned [`Undo::Removed`].
-    pub(crate) fn pop_removal(&mut self) -> Removal {
+    pub(super) fn pop_removal(&mut self) -> Removal {
         let removal = self.removals.pop().expect("every counted deletion is stored");
         self.kept -= removal.item.as_ref().used_bytes();
         removal
     }
 
     /// Takes all deleted keys, oldest first. [`Self::drain`] must follow.
-    pub(crate) fn drain_removals(&mut self, visit: &mut dyn FnMut(Removal)) {
+    pub(super) fn drain_removals(&mut self, visit: &mut dyn FnMut(Removal)) {
         self.removals.drain(visit);
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Undo> {
-        self.len = self.len.checked_sub(1)?;
+    /// Takes the newest inverse. The list must not be empty.
+    pub(super) fn pop(&mut self) -> Undo {
+        self.len -= 1;
         if let Some(Undo::Removed(count @ 2..)) = self.list.last_mut() {
             *count -= 1;
-            return Some(Undo::Removed(1));
+            return Undo::Removed(1);
         }
-        let undo = self.list.pop()?;
+        let undo = self.list.pop().expect("`len` counts the inverses");
         let (kept, shared) = undo.bytes();
         self.kept -= kept;
         self.shared -= shared;
-        Some(undo)
+        undo
     }
 
     /// Records that a change has copied `bytes` of a tree, or has taken them out of it.
-    pub(crate) const fn note_copies(&mut self, bytes: usize) {
+    pub(super) const fn note_copies(&mut self, bytes: usize) {
         self.copied += bytes as u64;
     }
 
     /// Bytes that changes of trees have copied.
-    pub(crate) const fn copied(&self) -> u64 {
+    pub(super) const fn copied(&self) -> u64 {
         self.copied
     }
 
     /// Those since then were taken back, and are made again.
-    pub(crate) const fn forget_copies(&mut self, copied: u64) {
+    pub(super) const fn forget_copies(&mut self, copied: u64) {
         self.copied = copied;
     }
 
     /// Deterministic estimate of the bytes that it takes, without those that the state has as well.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.kept + self.shared.min(self.copied)
     }
 
     /// Takes all of them out, the first one first.
-    pub(crate) fn drain(&mut self) -> Drain<'_, Undo> {
+    pub(super) fn drain(&mut self) -> Drain<'_, Undo> {
         (self.len, self.kept, self.shared, self.copied) = (0, 0, 0, 0);
         self.list.drain(..)
     }
 
     /// Gives back the room of a command that did much.
-    pub(crate) fn shrink(&mut self) {
+    pub(super) fn shrink(&mut self) {
         self.list.shrink_to(KEPT_COUNT);
     }
 }

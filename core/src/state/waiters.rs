@@ -1,5 +1,5 @@
-//! Requests that wait for a key: BLPOP and its kin that found nothing. They are state: whoever leads, and whatever becomes of the node
-//! that its client is connected to, a push serves the one that came first. Decides nothing: `blocking` does.
+//! Blocked requests: BLPOP and its variants that found nothing. They are replicated, so a push serves the one that came first, whichever
+//! node leads and wherever the clients are. `machine/blocking.rs` decides when they are served.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -176,6 +176,7 @@ impl Waiters {
 
     /// Undoes the latest [`Self::add`], which gave out this number.
     pub(crate) fn take_back(&mut self, number: u64) {
+        assert_eq!(number + 1, self.next, "waiters are undone in reverse order");
         self.remove(number);
         self.next = number;
     }

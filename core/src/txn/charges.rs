@@ -5,8 +5,8 @@ use alloc::rc::Rc;
 use super::{Handler, Txn, View};
 use crate::base::budget::{Budget, ELEMENT_BYTES};
 use crate::base::error::Result;
+use crate::keyspace::Place;
 use crate::spec::{Categories, CommandSpec, Flags};
-use crate::state::Place;
 use crate::types::value::Content;
 
 /// Bytes that a command may use per argument: a parsed form, and an element of its reply.
@@ -58,14 +58,14 @@ fn temporary_bytes_of(spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> usize {
 impl<'a> View<'a> {
     /// The budget in which the command reserves memory before it allocates it.
     pub(crate) fn budget(&self) -> &'a Budget {
-        &self.keyspace.budget
+        self.state.budget()
     }
 }
 
 impl Txn<'_> {
     /// The budget in which the command reserves memory before it allocates it. The handle stays usable while a value is being changed.
     pub(crate) fn budget(&self) -> Rc<Budget> {
-        Rc::clone(&self.keyspace.budget)
+        Rc::clone(self.state.budget())
     }
 
     /// Announces that the next change of a collection edits `count` places of its trees, beside those that the arguments name.
@@ -95,16 +95,16 @@ impl Txn<'_> {
         if temporary > SMALL_BYTES_MAX {
             temporary = temporary_bytes_of(spec, argv);
         }
-        let enclosing = self.keyspace.budget.enter();
-        self.keyspace.budget.reserve(temporary)?;
+        let enclosing = self.state.budget().enter();
+        self.state.budget().reserve(temporary)?;
         let outcome = command(self);
-        self.keyspace.budget.leave(enclosing, self.keyspace.held_bytes())?;
+        self.state.budget().leave(enclosing, self.state.held_bytes())?;
         outcome
     }
 
     /// Reserves the arguments as elements of a collection that stores each of them `copies` times.
     pub(super) fn reserve_arguments(&self, copies: usize) -> Result<()> {
-        self.keyspace.budget.reserve_each(copies, self.arguments.stored_bytes)
+        self.state.budget().reserve_each(copies, self.arguments.stored_bytes)
     }
 
     /// Reserves the nodes that are copied when the collection at `place` is changed with `edits_per_argument` edits for each argument.
@@ -119,10 +119,10 @@ impl Txn<'_> {
         if edits == 0 {
             return Ok(0);
         }
-        let value = self.keyspace.item(place).record.value;
+        let value = self.state.keyspace.item(place).record.value;
         let Content::Entries { .. } = value.content() else { return Ok(0) };
         let bytes = edits.saturating_mul(EDIT_BYTES).min(value.used_bytes());
-        self.keyspace.budget.reserve(bytes)?;
+        self.state.budget().reserve(bytes)?;
         Ok(bytes)
     }
 }

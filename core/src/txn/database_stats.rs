@@ -1,7 +1,7 @@
 //! The statistics of one database, as `INFO` shows them to clients and to scripts.
 
 use crate::base::stamp::UnixMillis;
-use crate::state::Database;
+use crate::keyspace::Database;
 
 /// Statistics of one database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -20,9 +20,9 @@ impl DatabaseStats {
     pub(crate) fn of(database: &Database, now: UnixMillis) -> Self {
         Self {
             keys: database.key_count() as u64,
-            expires: database.deadlines.count(),
-            avg_ttl_ms: database.deadlines.mean_after(now.0),
-            subexpiry: database.deadlines.field_count() as u64,
+            expires: database.deadlines().count(),
+            avg_ttl_ms: database.deadlines().mean_after(now.0),
+            subexpiry: database.deadlines().field_count() as u64,
         }
     }
 }

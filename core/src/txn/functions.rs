@@ -18,7 +18,7 @@ const LOADED_PART: u64 = 10;
 impl<'a> View<'a> {
     /// All libraries of functions.
     pub(crate) const fn libraries(&self) -> &'a Libraries {
-        &self.keyspace.libraries
+        &self.state.replicated().libraries
     }
 }
 
@@ -29,7 +29,7 @@ impl Txn<'_> {
 
     /// All libraries of functions.
     pub(crate) const fn libraries(&self) -> &Libraries {
-        &self.keyspace.libraries
+        &self.state.replicated().libraries
     }
 
     /// Loads a library; answers its name.
@@ -63,16 +63,16 @@ impl Txn<'_> {
             if !Libraries::could_fit(bytes) {
                 return Err(Self::LIBRARIES_FULL);
             }
-            self.keyspace.budget.reserve(2 * text.as_ref().len())?;
+            self.state.budget().reserve(2 * text.as_ref().len())?;
             let head = Head::parse(text.as_ref())?;
 
             if loaded.contains_key(&head.name) {
                 return Err(already_exists("Library '", &head.name, "'"));
             }
-            let mark = self.keyspace.work.mark();
+            let mark = self.state.work().mark();
             let functions =
                 self.with_engine(|engine, host| engine.load(head.code, left, host))??;
-            left = left.saturating_sub(self.keyspace.work.instructions_since(mark));
+            left = left.saturating_sub(self.state.work().instructions_since(mark));
             if functions.is_empty() {
                 return Err(ReplyError::fixed("ERR No functions registered"));
             }
@@ -82,7 +82,7 @@ impl Txn<'_> {
                 }
             }
             let library = Library::new(text.as_ref(), functions)?;
-            self.keyspace.budget.reserve(2 * library.bytes())?;
+            self.state.budget().reserve(2 * library.bytes())?;
             loaded.insert(head.name, Arc::new(library));
         }
         self.put_libraries(loaded, present)
@@ -107,17 +107,17 @@ impl Txn<'_> {
                 return Err(already_exists("Function ", &function.name, ""));
             }
         }
-        let mark = self.keyspace.mark();
+        let mark = self.state.mark();
         if present == Present::Flushed {
             self.flush_libraries();
         }
         for (name, library) in loaded {
-            self.keyspace.put_library(&name, Some(library));
+            self.state.put_library(&name, Some(library));
         }
         if self.libraries().fit() {
             return Ok(());
         }
-        self.keyspace.roll_back(mark);
+        self.state.roll_back(mark);
         Err(Self::LIBRARIES_FULL)
     }
 
@@ -125,7 +125,7 @@ impl Txn<'_> {
     pub(crate) fn delete_library(&mut self, name: &str) -> bool {
         let is_there = self.libraries().get(name).is_some();
         if is_there {
-            self.keyspace.put_library(name, None);
+            self.state.put_library(name, None);
         }
         is_there
     }
@@ -133,7 +133,7 @@ impl Txn<'_> {
     /// Deletes all libraries.
     pub(crate) fn flush_libraries(&mut self) {
         let names: Vec<String> = self.libraries().iter().map(|it| it.name.clone()).collect();
-        names.iter().for_each(|name| self.keyspace.put_library(name, None));
+        names.iter().for_each(|name| self.state.put_library(name, None));
     }
 
     /// Calls a function with this transaction as its host (FCALL; FCALL_RO lets it not write).

@@ -9,7 +9,7 @@ impl View<'_> {
     /// The estimate of the HyperLogLog at `key`, whose bytes these are.
     pub(crate) fn estimate(&self, key: &[u8], bytes: &[u8]) -> Result<u64, Damaged> {
         // The digest of a slot tells what its keys hold. A revision does not: all changes of a script have the same.
-        let digest = self.keyspace.db(self.db).slots.at(slot_of(key)).digest;
-        self.keyspace.estimates.of(bytes, digest.wrapping_add(xxh3_128(key)))
+        let digest = self.state.keyspace.db(self.db).slots().at(slot_of(key)).digest;
+        self.state.local.estimates.of(bytes, digest.wrapping_add(xxh3_128(key)))
     }
 }

@@ -39,12 +39,13 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::SLOTS;
 use crate::base::stamp::{Now, UnixMillis, WallOffset};
 use crate::entry::By;
+use crate::keyspace::Place;
 use crate::script::ScriptEngine;
+use crate::state::State;
 use crate::state::local::lru::PastUse;
 use crate::state::notify::Class;
 use crate::state::pubsub::{Kind, Subscriber};
 use crate::state::settings::Settings;
-use crate::state::{Keyspace, Place};
 use crate::types::collection::Collection;
 use crate::types::value::{CollectionRef, ItemRef, NEVER, TypeName, Value, ValueRef};
 
@@ -78,7 +79,7 @@ pub struct KeyFacts {
 /// Read-only access at one applied index. Expired keys are logically absent from their deadline on.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
-    keyspace: &'a Keyspace,
+    state: &'a State,
     db: usize,
     now: UnixMillis,
     wall_offset: WallOffset,
@@ -90,13 +91,13 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     pub(crate) const fn new(
-        keyspace: &'a Keyspace,
+        state: &'a State,
         db: usize,
         Now { time: now, wall_offset }: Now,
         clock: UnixMillis,
         seed: u64,
     ) -> Self {
-        Self { keyspace, db, now, wall_offset, clock, seed, is_applying: false }
+        Self { state, db, now, wall_offset, clock, seed, is_applying: false }
     }
 
     /// Log time: the stamp of the entry being applied, or of the last one applied.
@@ -126,7 +127,7 @@ impl<'a> View<'a> {
 
     /// The numbers of the databases that contain keys, in order.
     pub(crate) fn databases_in_use(&self) -> impl Iterator<Item = usize> {
-        self.keyspace.databases.in_use()
+        self.state.keyspace.databases().in_use()
     }
 
     /// The same state seen from another database.
@@ -149,26 +150,22 @@ impl<'a> View<'a> {
         }
         let awaits = !is_planted(Canary::ReadPastDeadline);
         if awaits && at > self.now.0 && at <= self.clock.0 && at != NEVER {
-            self.note_overdue(at);
+            self.state.local.note_overdue(at);
         }
         let timed = item.record.value.as_timed().filter(|_| awaits);
         if let Some(at) = timed.and_then(|timed| timed.last_due(self.now.0, self.clock.0)) {
-            self.note_overdue(at); // a tick comes for a deadline, and for no other time
+            self.state.local.note_overdue(at); // a tick comes for a deadline, and for no other time
         }
         item.record.is_live(self.now.0)
-    }
-
-    fn note_overdue(&self, at: u64) {
-        let overdue = &self.keyspace.overdue;
-        overdue.set(overdue.get().max(at));
     }
 
     #[inline(always)]
     #[allow(clippy::inline_always)] // as `Keyspace::find_item`
     fn find(&self, key: &[u8]) -> Option<(Place, ItemRef<'a>)> {
         self.work().search(1);
-        let found = self.keyspace.find_item(self.db, key).filter(|(_, item)| self.is_live(item));
-        self.keyspace.telling.look_up(found.is_some());
+        let found =
+            self.state.keyspace.find_item(self.db, key).filter(|(_, item)| self.is_live(item));
+        self.state.local.stats.count_lookup(found.is_some());
         found
     }
 
@@ -184,8 +181,8 @@ impl<'a> View<'a> {
     #[inline]
     fn placed_value(&self, key: &[u8]) -> Option<(Place, ValueRef<'a>)> {
         let (place, item) = self.find(key)?;
-        if self.keyspace.accesses.is_on() {
-            self.keyspace.note_read(place, key);
+        if self.state.local.lru.is_on() {
+            self.state.note_read(place, key);
         }
         let value = item.record.value;
         if value.type_name() != TypeName::String {
@@ -196,7 +193,7 @@ impl<'a> View<'a> {
 
     /// Where a command counts what it walks over, if that does not show in its reply: a script pays for it.
     pub(crate) const fn work(&self) -> &'a Work {
-        &self.keyspace.work
+        self.state.work()
     }
 
     /// The collection at `key`, whatever its type.
@@ -251,13 +248,13 @@ impl<'a> View<'a> {
 
     /// Whether the reply may depend on how this replica has seen keys used. That of a script that all replicas run must not.
     const fn shows_accesses(&self) -> bool {
-        !self.is_applying || self.keyspace.accesses.is_read_private
+        !self.is_applying || self.state.local.lru.is_read_private()
     }
 
     /// For how many seconds a live key was not used, if that is noted and may be shown.
     pub fn idle_seconds(&self, key: &[u8]) -> Option<u64> {
         let (place, _) = self.find(key).filter(|_| self.shows_accesses())?;
-        self.keyspace.accesses.idle_seconds(self.keyspace.access_word(place))
+        self.state.local.lru.idle_seconds(self.state.lru_word(place))
     }
 
     /// How often a live key was used, on Redis's scale from 0 to 255; 0 where that must not be seen.
@@ -266,35 +263,34 @@ impl<'a> View<'a> {
     /// Redis's text where it is not noted.
     pub fn frequency(&self, key: &[u8]) -> Result<Option<u32>> {
         let Some((place, _)) = self.find(key) else { return Ok(None) };
-        let frequency = self.keyspace.accesses.frequency_of(self.keyspace.access_word(place));
+        let frequency = self.state.local.lru.frequency_of(self.state.lru_word(place));
         let frequency = frequency.ok_or(ReplyError::FREQUENCY_NOT_NOTED)?;
         Ok(Some(if self.shows_accesses() { frequency } else { 0 }))
     }
 
     /// Keys in this database, those counted too that are past their deadline and not yet deleted (as DBSIZE does).
     pub fn key_count(&self) -> usize {
-        self.keyspace.db(self.db).key_count()
+        self.state.keyspace.db(self.db).key_count()
     }
 
     /// The statistics of this database, as INFO shows them.
     pub(crate) fn database_stats(&self) -> DatabaseStats {
-        DatabaseStats::of(self.keyspace.db(self.db), self.now)
+        DatabaseStats::of(self.state.keyspace.db(self.db), self.now)
     }
 
     /// The estimated memory of all keys in this database, in bytes.
     pub(crate) fn database_bytes(&self) -> u64 {
-        self.keyspace.db(self.db).used_bytes()
+        self.state.keyspace.db(self.db).used_bytes()
     }
 
     /// Calls `visit` for every live key, slot by slot, in the state's own order.
     pub fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8], TypeName)) {
-        let database = self.keyspace.db(self.db);
+        let database = self.state.keyspace.db(self.db);
         self.work().pass(SLOTS);
         self.work().visit(KEY_VISITS * database.key_count());
-        let slots = (0..SLOTS).map_while(|slot| database.slots.get(slot));
-        for item in
-            slots.flat_map(crate::keyspace::slot::SlotRef::items).filter(|item| self.is_live(item))
-        {
+        let slots = if database.key_count() == 0 { 0 } else { SLOTS as u16 };
+        let items = (0..slots).flat_map(|slot| self.state.keyspace.items(self.db, slot));
+        for item in items.filter(|item| self.is_live(item)) {
             visit(item.key, item.record.value.type_name());
         }
     }
@@ -312,8 +308,8 @@ impl<'a> View<'a> {
         let mut slot = (cursor >> 32) as usize;
         let first = slot.min(SLOTS);
         let mut left = (cursor & 0xFFFF_FFFF).checked_sub(1).map(|left| left as usize);
-        let (database, mut visited) = (self.keyspace.db(self.db), 0);
-        while let Some(items) = database.slots.get(slot) {
+        let (database, mut visited) = (self.state.keyspace.db(self.db), 0);
+        while let Some(items) = database.slots().get(slot) {
             let mut at = left.take().unwrap_or(items.len()).min(items.len());
             while at > 0 {
                 if visited >= count {
@@ -323,7 +319,11 @@ impl<'a> View<'a> {
                 at -= 1;
                 visited += 1;
                 self.work().visit(KEY_VISITS);
-                let item = items.item(at);
+                let item = self.state.keyspace.item(Place {
+                    db: self.db,
+                    slot: slot as u16,
+                    position: at,
+                });
                 if self.is_live(&item) {
                     visit(item.key, item.record.value.type_name());
                 }
@@ -336,13 +336,16 @@ impl<'a> View<'a> {
 
     /// A live key, chosen uniformly by `seed`; the choice wanders on if it meets keys past their deadline.
     pub fn random_key(&self, seed: u64) -> Option<&'a [u8]> {
-        let database = self.keyspace.db(self.db);
+        let database = self.state.keyspace.db(self.db);
         let count = database.key_count();
         let mut rng = crate::base::rng::Rng::seeded(seed);
         let start = if count == 0 { return None } else { rng.below(count as u64) as usize };
         let ranks = (start..count).chain(0..start);
         ranks
-            .filter_map(|rank| database.nth(rank))
+            .map(|rank| {
+                self.state.keyspace.nth(self.db, rank).expect("the rank is below the key count")
+            })
+            .map(|place| self.state.keyspace.item(place))
             .inspect(|_| self.work().visit(1))
             .find(|item| self.is_live(item))
             .map(|item| item.key)
@@ -355,18 +358,18 @@ impl<'a> View<'a> {
 
     /// Names of a kind that clients of the cluster are subscribed to, in order, with how many are.
     pub fn subscribed(&self, kind: Kind) -> impl Iterator<Item = (&'a [u8], usize)> + use<'a> {
-        self.keyspace.pubsub.subscribed(kind).map(|(name, count)| (&**name, count))
+        self.state.subscriptions.subscribed(kind).map(|(name, count)| (&**name, count))
     }
 
     /// How many clients of the cluster are subscribed to a name.
     pub fn subscribers(&self, kind: Kind, name: &[u8]) -> usize {
-        self.keyspace.pubsub.subscribers(kind, name)
+        self.state.subscriptions.subscribers(kind, name)
     }
 }
 
 /// Writing access while one command is applied. Every change is kept in an undo list until the command has ended.
 pub struct Txn<'a> {
-    keyspace: &'a mut Keyspace,
+    state: &'a mut State,
     commands: &'static Callable,
     db: usize,
     now: UnixMillis,
@@ -397,7 +400,7 @@ impl<'a> Txn<'a> {
     pub const PUBLISHED_TOO_MUCH: ReplyError =
         ReplyError::fixed("ERR the script publishes too much at once; this message is not sent");
     pub(crate) fn new(
-        keyspace: &'a mut Keyspace,
+        state: &'a mut State,
         commands: &'static Callable,
         db: usize,
         Now { time: now, wall_offset }: Now,
@@ -407,7 +410,7 @@ impl<'a> Txn<'a> {
     ) -> Self {
         let script = ScriptRun::default();
         Self {
-            keyspace,
+            state,
             commands,
             db,
             now,
@@ -427,7 +430,7 @@ impl<'a> Txn<'a> {
     /// The same state, read-only.
     pub const fn view(&self) -> View<'_> {
         let seed = self.seed.wrapping_add(self.script.calls);
-        let view = View::new(self.keyspace, self.db, self.present(), self.now, seed);
+        let view = View::new(self.state, self.db, self.present(), self.now, seed);
         match self.local_clock {
             None => View { is_applying: true, ..view },
             Some(clock) => View { clock, ..view },
@@ -450,24 +453,24 @@ impl<'a> Txn<'a> {
     }
 
     fn live(&self, key: &[u8]) -> Option<(Place, ItemRef<'_>)> {
-        self.keyspace.live(self.db, key, self.now.0)
+        self.state.keyspace.live(self.db, key, self.now.0)
     }
 
     // ---- keyspace notifications ----------------------------------------------------------------------------
 
     /// Tells whoever listens what has happened to a key.
     pub(crate) fn notify(&mut self, class: Class, event: &str, key: &[u8]) {
-        self.keyspace.notify(self.db, class, event, key);
+        self.state.notify(self.db, class, event, key);
     }
 
     /// The same in another database.
     pub(crate) fn notify_at(&mut self, db: usize, event: &str, key: &[u8]) {
-        self.keyspace.notify(db, Class::Generic, event, key);
+        self.state.notify(db, Class::Generic, event, key);
     }
 
     /// A value is about to be put at a key of the selected database.
     fn notify_new(&mut self, key: &[u8]) {
-        self.keyspace.notify_new(self.db, key, self.now.0, false);
+        self.state.notify_new(self.db, key, self.now.0, false);
     }
 
     // ---- keys ----------------------------------------------------------------------------------------------
@@ -479,8 +482,8 @@ impl<'a> Txn<'a> {
 
     /// Those who wait for a key look at it again: they wait for more than that it is there.
     pub(crate) fn wake(&mut self, key: &[u8]) {
-        if self.keyspace.waiters.await_key(self.db, key) {
-            self.keyspace.signal(self.db, key);
+        if self.state.waiters.await_key(self.db, key) {
+            self.state.signal(self.db, key);
         }
     }
 
@@ -515,7 +518,7 @@ impl<'a> Txn<'a> {
             let (outcome, _) = work(&mut value);
             if !value.is_empty() {
                 self.notify_new(key);
-                self.keyspace.set(self.db, key, value.into(), NEVER);
+                self.state.set(self.db, key, value.into(), NEVER);
                 self.notify(Class::of(T::TYPE), event, key);
             }
             return Ok(outcome);
@@ -527,7 +530,7 @@ impl<'a> Txn<'a> {
         let copied = self.reserve_edits(place, T::EDITS)?;
         let (mut has_changed, mut is_empty) = (false, false);
         let now = self.now.0;
-        let outcome = self.keyspace.change(place, |value| {
+        let outcome = self.state.change(place, |value| {
             value.look_at(now);
             let value = T::of_mut(value).expect("its type was looked at above");
             let outcome = work(value);
@@ -535,11 +538,11 @@ impl<'a> Txn<'a> {
             outcome
         });
         if has_changed {
-            self.keyspace.note_copies(copied);
+            self.state.note_copies(copied);
             self.notify(Class::of(T::TYPE), event, key);
         }
         if is_empty {
-            self.keyspace.remove(place);
+            self.state.remove(place);
             self.count_two_changes_as_one();
             self.notify(Class::Generic, "del", key);
         }
@@ -554,7 +557,7 @@ impl<'a> Txn<'a> {
             self.delete(key);
         } else {
             self.notify_new(key);
-            self.keyspace.set(self.db, key, value.into(), NEVER);
+            self.state.set(self.db, key, value.into(), NEVER);
             self.notify(Class::of(T::TYPE), event, key);
         }
         count
@@ -569,10 +572,10 @@ impl<'a> Txn<'a> {
         past: Option<PastUse>,
     ) {
         let expires_at = expires_at.map_or(NEVER, |at| at.0.min(NEVER - 1));
-        self.keyspace.notify_new(self.db, key, self.now.0, true);
-        self.keyspace.set(self.db, key, value, expires_at);
+        self.state.notify_new(self.db, key, self.now.0, true);
+        self.state.set(self.db, key, value, expires_at);
         if let Some(past) = past {
-            self.keyspace.note_past_use(self.db, key, past);
+            self.state.note_past_use(self.db, key, past);
         }
         self.notify(Class::Generic, "restore", key);
     }
@@ -590,7 +593,7 @@ impl<'a> Txn<'a> {
     pub fn remove(&mut self, key: &[u8]) -> bool {
         let place = self.live(key).map(|(place, _)| place);
         if let Some(place) = place {
-            self.keyspace.remove(place);
+            self.state.remove(place);
         }
         place.is_some()
     }
@@ -605,15 +608,15 @@ impl<'a> Txn<'a> {
             None => "persist",
         };
         match expires_at {
-            Some(at) if at <= self.now => self.keyspace.remove(place),
+            Some(at) if at <= self.now => self.state.remove(place),
             Some(at) => {
-                let old = self.keyspace.item(place).record.expires_at;
+                let old = self.state.keyspace.item(place).record.expires_at;
                 let latest = if is_planted(Canary::DeadlineOnlySooner) { old } else { NEVER };
                 let late = is_planted(Canary::ScriptDeadlineLate) && self.script.calls > 0;
                 let at = at.0 + u64::from(late);
-                self.keyspace.set_deadline(place, at.min(latest).min(NEVER - 1));
+                self.state.set_deadline(place, at.min(latest).min(NEVER - 1));
             }
-            None => self.keyspace.set_deadline(place, NEVER),
+            None => self.state.set_deadline(place, NEVER),
         }
         self.notify(Class::Generic, event, key);
         true
@@ -623,20 +626,20 @@ impl<'a> Txn<'a> {
     /// False if the source does not exist.
     pub fn copy(&mut self, from: &[u8], to_db: usize, to: &[u8]) -> bool {
         let Some((_, item)) = self.live(from) else { return false };
-        if !self.keyspace.budget.admits(item.record.value.used_bytes() + to.len()) {
+        if !self.state.budget().admits(item.record.value.used_bytes() + to.len()) {
             return false;
         }
         let (value, expires_at) = (item.record.value.to_value(), item.record.expires_at);
-        self.keyspace.notify_new(to_db, to, self.now.0, true);
-        self.keyspace.put(to_db, to, value, expires_at);
+        self.state.notify_new(to_db, to, self.now.0, true);
+        self.state.put(to_db, to, value, expires_at);
         true
     }
 
     /// Gives value and expiry of a live key, if it is one, to a key of database `to_db`, in place of what is there.
     pub fn rename(&mut self, from: &[u8], to_db: usize, to: &[u8]) {
         if let Some((place, _)) = self.live(from) {
-            self.keyspace.notify_new(to_db, to, self.now.0, true);
-            self.keyspace.rename(place, to_db, to);
+            self.state.notify_new(to_db, to, self.now.0, true);
+            self.state.rename(place, to_db, to);
         }
     }
 
@@ -652,41 +655,41 @@ impl<'a> Txn<'a> {
 
     /// Empties one database.
     pub fn flush_db(&mut self, db: usize) {
-        self.keyspace.flush(db);
+        self.state.flush(db);
     }
 
     /// Empties every database.
     pub fn flush_all(&mut self) {
-        self.keyspace.flush_all();
+        self.state.flush_all();
     }
 
     /// Swaps two databases.
     pub fn swap_dbs(&mut self, one: usize, other: usize) {
-        self.keyspace.swap(one, other);
+        self.state.swap(one, other);
     }
 
     /// What all nodes are set to.
     pub const fn settings(&self) -> &Settings {
-        self.keyspace.settings()
+        self.state.replicated().settings()
     }
 
     /// Sets all nodes to that.
     pub fn configure(&mut self, settings: Settings) {
-        self.keyspace.configure(settings);
+        self.state.configure(settings);
     }
 
     /// Counts the last two writes as one in `rdb_changes_since_last_save`, where Redis does both in one step.
     pub(crate) const fn count_two_changes_as_one(&mut self) {
-        self.keyspace.changes = self.keyspace.changes.saturating_sub(1);
+        self.state.local.stats.merge_last_changes();
     }
 
     /// Who may do what, on all nodes.
     pub(crate) const fn users(&self) -> &Users {
-        &self.keyspace.acl.users
+        &self.state.replicated().users
     }
 
     /// Puts a user in the place of that name, or takes it out.
     pub(crate) fn put_user(&mut self, name: &[u8], user: Option<Arc<User>>) {
-        self.keyspace.put_user(name, user);
+        self.state.put_user(name, user);
     }
 }

@@ -6,7 +6,7 @@ use crate::base::error::Result;
 use crate::base::reply::Reply;
 use crate::script::ScriptEngine;
 use crate::spec::{CommandSpec, Flags, Keys, Table};
-use crate::state::Keyspace;
+use crate::state::State;
 use crate::state::pubsub::Subscriber;
 
 /// What the machine needs of its surroundings while it applies: an interpreter, and a net under panics.
@@ -38,7 +38,7 @@ impl ScriptMonitor for () {
 /// What a [`ScriptMonitor`] may know about the script that is running.
 #[derive(Clone, Copy)]
 pub struct RunningScript<'a> {
-    pub(super) keyspace: &'a Keyspace,
+    pub(super) state: &'a State,
     pub(super) table: &'static Table<Handler>,
     pub(super) command: &'a [&'a [u8]],
 }
@@ -46,12 +46,12 @@ pub struct RunningScript<'a> {
 impl<'a> RunningScript<'a> {
     /// The ACL users.
     pub const fn users(&self) -> &'a Users {
-        &self.keyspace.acl.users
+        &self.state.replicated().users
     }
 
     /// Whether a client has subscribed to any channel or pattern in the log.
     pub fn has_subscriptions(&self, client: Subscriber) -> bool {
-        !self.keyspace.pubsub.counts_of(client).is_empty()
+        !self.state.subscriptions.counts_of(client).is_empty()
     }
 
     /// Whether the code belongs to a library of functions rather than to an `EVAL` or a `SCRIPT LOAD`.
@@ -74,7 +74,7 @@ impl<'a> RunningScript<'a> {
             }
             _ => Reply::Nil,
         };
-        self.keyspace.libraries.stats_reply(running)
+        self.state.libraries.stats_reply(running)
     }
 
     /// The entry and the argv of the command, without a leading `FENCED key token`.

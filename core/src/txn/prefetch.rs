@@ -1,7 +1,8 @@
-//! How commands with many keys have them prefetched (`state/local/prefetch.rs`).
+//! How commands with many keys have them prefetched (`keyspace/prefetch.rs`).
 
 use super::View;
-use crate::state::{Intent, PREFETCHED_KEYS_MAX};
+use crate::base::prefetch::PREFETCHED_KEYS_MAX;
+use crate::keyspace::prefetch::Intent;
 
 impl View<'_> {
     /// A command has come to `all[position]`, each of which has a key: prefetches the next ones where those before have run out.
@@ -10,7 +11,7 @@ impl View<'_> {
             && let Some(next @ [_, _, ..]) = all.get(position..)
         {
             let intent = if self.is_applying { Intent::Write } else { Intent::Read };
-            self.keyspace.prefetch(intent, next.iter().map(|one| (self.db, key(one))));
+            self.state.keyspace.prefetch(intent, next.iter().map(|one| (self.db, key(one))));
         }
     }
 }

@@ -40,11 +40,11 @@ impl Txn<'_> {
 
     /// What a write looks up is not told of, but for what a script calls.
     fn unheard<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
-        let lookups = self.keyspace.telling.lookups();
+        let lookups = self.state.local.stats.lookups();
         let outcome = write(self);
         let was_script = self.engine.is_some() && self.script.calls > 0;
         if !was_script {
-            self.keyspace.telling.forget_lookups(lookups);
+            self.state.local.stats.forget_lookups(lookups);
         }
         outcome
     }
@@ -61,16 +61,16 @@ impl Txn<'_> {
         if self.settings().events().is_on() {
             self.check_notification_work(spec, argv)?;
         }
-        let mark = self.keyspace.mark();
+        let mark = self.state.mark();
         if self.settings().hears_misses() && !self.is_local() {
             self.notify_misses(spec, argv);
         }
-        let told = self.keyspace.mark();
+        let told = self.state.mark();
         let outcome = self.charged(spec, argv, |txn| txn.handle(handler, argv));
         // Replicas have different budgets for reads, and must publish the same notifications.
-        let is_refused = || outcome.is_err() && !self.keyspace.budget.is_exceeded();
-        if told != mark && is_refused() && self.keyspace.mark() == told {
-            self.keyspace.roll_back(mark); // it was refused before it looked
+        let is_refused = || outcome.is_err() && !self.state.budget().is_exceeded();
+        if told != mark && is_refused() && self.state.mark() == told {
+            self.state.roll_back(mark); // it was refused before it looked
         }
         outcome
     }
@@ -82,7 +82,7 @@ impl Txn<'_> {
                 if reply.bytes() > REPLY_BYTES_MAX {
                     return Err(REPLY_TOO_LONG);
                 }
-                Ok(self.keyspace.budget.own(reply))
+                Ok(self.state.budget().own(reply))
             }
             Handler::Write(write)
             | Handler::Either { write, .. }
@@ -99,8 +99,8 @@ impl Txn<'_> {
     /// Records the keys of a read for client-side caching.
     #[inline]
     pub(super) fn track_reads(&mut self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) {
-        if self.keyspace.tracks_keys() && !spec.handler.is_write() {
-            self.keyspace.tell_keys_read(spec.keys.of(argv));
+        if self.state.tracks_keys() && !spec.handler.is_write() {
+            self.state.track_reads(spec.keys.of(argv));
         }
     }
 
@@ -110,7 +110,7 @@ impl Txn<'_> {
         if !spec.handler.is_write() && !self.settings().hears_misses() {
             return Ok(());
         }
-        self.keyspace.check_notification_work(spec.keys, argv)
+        self.state.check_notification_work(spec.keys, argv)
     }
 
     /// Sends a `keymiss` event for each missing key that a command is about to read. Keys that SORT finds by its patterns get none.

@@ -30,7 +30,7 @@ impl Txn<'_> {
         }
         self.track_reads(spec, argv);
         let outcome = self.run(spec, argv);
-        self.keyspace.telling.script.count_call(spec.name, outcome.is_err());
+        self.state.local.script_report.count_call(spec.name, outcome.is_err());
         outcome
     }
 
@@ -87,23 +87,23 @@ impl Txn<'_> {
         spec: &CommandSpec<ReadHandler>,
         argv: &[&[u8]],
     ) -> Result<Reply<'static>> {
-        self.keyspace.work.run(SERVER_COMMAND_INSTRUCTIONS);
+        self.state.work().run(SERVER_COMMAND_INSTRUCTIONS);
         if spec.check_arity(argv.len()).is_err() {
             return self.reject_call(spec.name, WRONG_NUMBER_IN_SCRIPT);
         }
 
-        if self.keyspace.is_guarded(self.by)
-            && let Err(error) = self.keyspace.permit(self.attempt(), spec, argv)
+        if self.state.is_guarded(self.by)
+            && let Err(error) = self.state.permit(self.attempt(), spec, argv)
         {
             return self.reject_call(spec.name, error);
         }
         let outcome = (spec.handler)(&self.view(), Args::new(argv)).map(Reply::into_owned);
-        self.keyspace.telling.script.count_call(spec.name, outcome.is_err());
+        self.state.local.script_report.count_call(spec.name, outcome.is_err());
         outcome
     }
 
     fn reject_call(&mut self, name: &'static str, error: ReplyError) -> Result<Reply<'static>> {
-        self.keyspace.telling.script.count_rejection(name);
+        self.state.local.script_report.count_rejection(name);
         Err(error)
     }
 }

@@ -13,13 +13,13 @@ use crate::spec::CommandSpec;
 impl View<'_> {
     /// Whether `EVALSHA` on this node would find the script with this hex SHA-1, inside a transaction too.
     pub fn script_exists(&self, sha: &[u8]) -> bool {
-        self.keyspace.has_replicated_script(sha)
-            || !self.keyspace.settings().hears_misses() && self.is_no_writes_script(sha)
+        self.state.has_replicated_script(sha)
+            || !self.state.settings().hears_misses() && self.is_no_writes_script(sha)
     }
 
     /// Whether the script with this hex SHA-1 is cached on this node and has the flag `no-writes`.
     pub(crate) fn is_no_writes_script(&self, sha: &[u8]) -> bool {
-        let body = parse_sha(sha).and_then(|sha| self.keyspace.any_script(&sha));
+        let body = parse_sha(sha).and_then(|sha| self.state.any_script(&sha));
         body.is_some_and(|body| Script::declares_no_writes(body))
     }
 }
@@ -44,10 +44,10 @@ impl Txn<'_> {
     /// The body of a cached script that is about to run. `read_only` says that the command itself forbids writes.
     pub(super) fn use_script(&mut self, sha: &ScriptSha, read_only: bool) -> Option<Arc<[u8]>> {
         if !self.is_local() {
-            return self.keyspace.use_script(sha);
+            return self.state.use_script(sha);
         }
-        self.keyspace.local_scripts.mark_used(sha);
-        let body = self.keyspace.any_script(sha)?;
+        self.state.local.scripts.mark_used(sha);
+        let body = self.state.any_script(sha)?;
         (read_only || Script::declares_no_writes(body)).then(|| Arc::clone(body))
     }
 }

@@ -14,12 +14,12 @@ use crate::script::cache::{self, ScriptSha, parse_sha, sha_text};
 use crate::script::{Called, Script, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost};
 use crate::spec::local_commands::{ANY, SELECT};
 use crate::spec::{CommandSpec, Flags, Keys};
-use crate::state::Start;
+use crate::state::Savepoint;
 
 /// Where a running script began, and how far it is.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ScriptRun {
-    start: Start,
+    start: Savepoint,
     /// The database that is selected again when it has ended.
     db: usize,
     /// Calls it made so far: each has a seed of its own.
@@ -44,21 +44,21 @@ impl Txn<'_> {
         body: &[u8],
         is_evaled: bool,
     ) -> Result<()> {
-        let is_cached_locally = self.is_local() && self.keyspace.local_scripts.get(&sha).is_some();
-        if is_cached_locally || self.keyspace.scripts.has(&sha, is_evaled) {
+        let is_cached_locally = self.is_local() && self.state.local.scripts.get(&sha).is_some();
+        if is_cached_locally || self.state.scripts.has(&sha, is_evaled) {
             drop(self.use_script(&sha, true)); // of those that may be forgotten it is the last one now
             return Ok(());
         }
         let (name, code) = (sha_text(&sha), Script::parse(body)?.code);
         self.with_engine(|engine, host| engine.check(name, code, host))??;
         if self.is_local() {
-            self.keyspace.local_scripts.add(sha, body);
+            self.state.local.scripts.add(sha, body);
             return Ok(());
         }
         // EVAL must work on a full node, because the script may free memory.
-        let limits = self.keyspace.limits();
+        let limits = self.state.limits();
         let is_skipped = is_evaled && limits.stored + cache::size(body) as u64 > limits.stored_max;
-        let is_cached = !is_skipped && self.keyspace.add_script(sha, body, is_evaled);
+        let is_cached = !is_skipped && self.state.add_script(sha, body, is_evaled);
         if is_cached { Ok(()) } else { Err(Self::SCRIPT_CACHE_FULL) }
     }
 
@@ -74,7 +74,7 @@ impl Txn<'_> {
 
     /// Empties the script cache.
     pub fn flush_scripts(&mut self) {
-        self.keyspace.flush_scripts();
+        self.state.flush_scripts();
         if let Some(engine) = self.engine.as_deref_mut() {
             engine.forget();
         }
@@ -108,18 +108,18 @@ impl Txn<'_> {
     ) -> Result<Reply<'static>> {
         let script = if read_only { script.read_only()? } else { script };
         let no_writes = script.flags.contains(ScriptFlags::NO_WRITES) || self.is_local();
-        let is_full = self.keyspace.is_full() && !script.flags.contains(ScriptFlags::ALLOW_OOM);
+        let is_full = self.state.is_full() && !script.flags.contains(ScriptFlags::ALLOW_OOM);
         if is_full && script.is_declared && !no_writes {
-            return Err(self.keyspace.out_of_memory());
+            return Err(self.state.out_of_memory());
         }
-        if self.keyspace.lacks_replicas && script.is_declared && !no_writes {
+        if self.state.lacks_replicas() && script.is_declared && !no_writes {
             return Err(ReplyError::NO_REPLICAS);
         }
         // The script cache may have grown.
-        self.keyspace.budget.leave(self.keyspace.budget.enter(), self.keyspace.held_bytes())?;
-        let request = self.keyspace.begin_script();
+        self.state.budget().leave(self.state.budget().enter(), self.state.held_bytes())?;
+        let request = self.state.begin_script();
         self.script =
-            ScriptRun { start: self.keyspace.start(), db: self.db, calls: 0, no_writes, is_full };
+            ScriptRun { start: self.state.savepoint(), db: self.db, calls: 0, no_writes, is_full };
         let instructions_max = self.settings().script_instructions_max();
         let outcome = self.with_engine(|engine, host| work(engine, instructions_max, host));
         let outcome = outcome.unwrap_or_else(|error| Err(ScriptFailure::Error(error)));
@@ -135,9 +135,9 @@ impl Txn<'_> {
             }
         };
         if let Err(error) | Ok(Reply::Error(error)) = &reply {
-            self.keyspace.telling.script.end_with_error(error);
+            self.state.local.script_report.end_with_error(error);
         }
-        self.keyspace.end_script(request);
+        self.state.end_script(request);
         reply
     }
 
@@ -150,11 +150,11 @@ impl Txn<'_> {
         work: impl FnOnce(&mut dyn ScriptEngine, &mut Self) -> T,
     ) -> Result<T> {
         let engine = self.engine.take().ok_or(Self::NESTED)?;
-        let mark = self.keyspace.work.mark();
+        let mark = self.state.work().mark();
         let outcome = work(engine, self);
         // The commands that the script has called are counted already.
-        let counted = self.keyspace.work.instructions_since(mark);
-        self.keyspace.work.run(engine.last_run_instructions().saturating_sub(counted));
+        let counted = self.state.work().instructions_since(mark);
+        self.state.work().run(engine.last_run_instructions().saturating_sub(counted));
         self.engine = Some(engine);
         Ok(outcome)
     }
@@ -163,8 +163,8 @@ impl Txn<'_> {
 impl ScriptHost for Txn<'_> {
     fn call(&mut self, argv: &[&[u8]]) -> Result<Called> {
         self.script.calls += 1;
-        self.keyspace.accesses.next_command();
-        self.keyspace.telling.call(self.db, argv);
+        self.state.local.lru.next_command();
+        self.state.local.record_script_call(self.db, argv);
         let renamed = self.by.map_or_else(Renamed::default, |by| by.renamed);
         let name = *argv.first().expect("the engine refuses a call without arguments");
         let Some(real) = renamed.real(name) else {
@@ -180,7 +180,7 @@ impl ScriptHost for Txn<'_> {
 
     fn poll(&mut self) -> Result<()> {
         let polled = self.monitor.poll(&RunningScript {
-            keyspace: self.keyspace,
+            state: self.state,
             table: self.commands.table,
             command: self.command,
         });
@@ -188,7 +188,7 @@ impl ScriptHost for Txn<'_> {
     }
 
     fn may_call(&self, argv: &[&[u8]]) -> bool {
-        if !self.keyspace.is_guarded(self.by) {
+        if !self.state.is_guarded(self.by) {
             return true;
         }
         let asked = match (self.commands.table.identify(argv), self.script_only_command(argv)) {
@@ -196,23 +196,23 @@ impl ScriptHost for Txn<'_> {
             (None, Some(spec)) => Asked::new(spec, argv),
             (None, None) => Asked::new(&ANY, argv),
         };
-        self.keyspace.check(self.by, &asked).is_ok()
+        self.state.check(self.by, &asked).is_ok()
     }
 
     fn available_bytes(&self) -> usize {
-        self.keyspace.budget.available() as usize
+        self.state.budget().available() as usize
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<()> {
-        self.keyspace.budget.reserve(bytes)
+        self.state.budget().reserve(bytes)
     }
 
     fn release(&mut self, bytes: usize) {
-        self.keyspace.budget.release(bytes);
+        self.state.budget().release(bytes);
     }
 
     fn log(&mut self, level: u8, message: &[u8]) {
-        self.keyspace.telling.script.log(level, message);
+        self.state.local.script_report.log(level, message);
     }
 
     fn seed(&self) -> u64 {
@@ -223,7 +223,7 @@ impl ScriptHost for Txn<'_> {
 impl<'a> Txn<'a> {
     /// Undoes what the script wrote.
     fn take_back(&mut self) {
-        self.keyspace.take_back(self.script.start);
+        self.state.take_back(self.script.start);
         self.db = self.script.db;
         self.script.calls = 0;
     }
@@ -238,12 +238,12 @@ impl<'a> Txn<'a> {
         if matches!(spec.keys, Keys::Fenced { .. }) || spec.flags.contains(Flags::PUB_SUB) {
             return Err(ReplyError::fixed("ERR this command can't be fenced; it was not run"));
         }
-        if self.keyspace.is_guarded(self.by) {
+        if self.state.is_guarded(self.by) {
             let attempt = Attempt { context: Context::Multi, ..self.attempt() };
-            self.keyspace.permit(attempt, spec, &words)?;
+            self.state.permit(attempt, spec, &words)?;
         }
-        if spec.flags.contains(Flags::DENY_OOM) && self.keyspace.is_full() {
-            return Err(self.keyspace.out_of_memory());
+        if spec.flags.contains(Flags::DENY_OOM) && self.state.is_full() {
+            return Err(self.state.out_of_memory());
         }
         self.run(spec, &words)
     }
@@ -252,7 +252,7 @@ impl<'a> Txn<'a> {
     fn call_real(&mut self, argv: &[&[u8]]) -> Result<Called> {
         if let Some(selected) = self.selected_database(argv) {
             let selected = self.permit_select(argv).and(selected);
-            self.keyspace.telling.script.count_call(SELECT.name, selected.is_err());
+            self.state.local.script_report.count_call(SELECT.name, selected.is_err());
             let reply = match selected {
                 Ok(db) => {
                     self.db = db;
@@ -262,17 +262,17 @@ impl<'a> Txn<'a> {
             };
             return Ok(Called { reply, instructions: 0 });
         }
-        let work = self.keyspace.work.mark();
+        let work = self.state.work().mark();
         let outcome = self.call_command(argv);
-        self.keyspace.budget.reserve(0)?; // a script cannot catch this error
+        self.state.budget().reserve(0)?; // a script cannot catch this error
         let reply = outcome.unwrap_or_else(|error| self.failed_call(error));
-        Ok(Called { reply, instructions: self.keyspace.work.instructions_since(work) })
+        Ok(Called { reply, instructions: self.state.work().instructions_since(work) })
     }
 
     /// Counts the error of a script's call for `INFO errorstats`, and returns it as the call's reply.
     #[cold]
     fn failed_call(&mut self, error: ReplyError) -> Reply<'static> {
-        self.keyspace.telling.script.count_error(&error);
+        self.state.local.script_report.count_error(&error);
         Reply::Error(error)
     }
 
@@ -283,16 +283,16 @@ impl<'a> Txn<'a> {
                 "ERR Write commands are not allowed from read-only scripts.",
             ));
         }
-        if self.keyspace.lacks_replicas && spec.writes_data() {
+        if self.state.lacks_replicas() && spec.writes_data() {
             return Err(ReplyError::NO_REPLICAS);
         }
         // What has begun to write goes on: half of it would be worse than a little too much.
-        let is_new = self.keyspace.mark() == self.script.start.mark;
+        let is_new = !self.state.has_changed_since(&self.script.start);
         if self.script.is_full && is_new && spec.flags.contains(Flags::DENY_OOM) {
-            return Err(self.keyspace.out_of_memory());
+            return Err(self.state.out_of_memory());
         }
-        if self.keyspace.is_guarded(self.by) {
-            self.keyspace.permit(self.attempt(), spec, argv)?;
+        if self.state.is_guarded(self.by) {
+            self.state.permit(self.attempt(), spec, argv)?;
         }
         Ok(())
     }
@@ -308,9 +308,9 @@ impl<'a> Txn<'a> {
 
     /// SELECT is a gateway's command to everybody but scripts.
     fn permit_select(&mut self, argv: &[&[u8]]) -> Result<()> {
-        if !self.keyspace.is_guarded(self.by) {
+        if !self.state.is_guarded(self.by) {
             return Ok(());
         }
-        self.keyspace.permit(self.attempt(), &SELECT, argv)
+        self.state.permit(self.attempt(), &SELECT, argv)
     }
 }

@@ -43,8 +43,8 @@ impl Txn<'_> {
         let found = self.get::<Stream>(key)?.and_then(|_| self.live(key));
         let (place, _) = found.ok_or(ReplyError::NO_SUCH_KEY)?;
         let copied = self.reserve_edits(place, LEDGER_EDITS)?;
-        self.keyspace.note_copies(copied);
-        Ok(self.keyspace.change_as(place, is_seen, |value: &mut Value| {
+        self.state.note_copies(copied);
+        Ok(self.state.change_as(place, is_seen, |value: &mut Value| {
             work(Stream::of_mut(value).expect("its type was looked at above"))
         }))
     }

@@ -15,7 +15,7 @@ impl Txn<'_> {
     #[inline(always)]
     #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
     pub fn set_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
-        if !self.keyspace.budget.admits(KEY_BYTES + key.len() + value.len()) {
+        if !self.state.budget().admits(KEY_BYTES + key.len() + value.len()) {
             return;
         }
         self.notify_new(key);
@@ -29,12 +29,12 @@ impl Txn<'_> {
             }
             Expiry::At(at) => at.0.min(NEVER - 1),
         };
-        self.keyspace.set_string(self.db, key, value, (expires_at, None));
+        self.state.set_string(self.db, key, value, (expires_at, None));
     }
 
     /// Creates a string that somebody relies on until its deadline: a lock. A time at or before now deletes.
     pub fn set_lock(&mut self, key: &[u8], value: &[u8], until: UnixMillis) {
-        if !self.keyspace.budget.admits(KEY_BYTES + key.len() + value.len()) {
+        if !self.state.budget().admits(KEY_BYTES + key.len() + value.len()) {
             return;
         }
         self.notify_new(key);
@@ -42,7 +42,7 @@ impl Txn<'_> {
             self.remove(key);
         } else {
             let ttl = TtlClass::of(until.0 - self.now.0);
-            self.keyspace.set_string(self.db, key, value, (until.0.min(NEVER - 1), ttl));
+            self.state.set_string(self.db, key, value, (until.0.min(NEVER - 1), ttl));
         }
     }
 
@@ -61,15 +61,15 @@ impl Txn<'_> {
         let end = offset + bytes.len();
         // The string grows by the bytes after its old end, and the undo list keeps the overwritten ones.
         if !is_planted(Canary::GrowthUncharged) {
-            self.keyspace.budget.reserve(KEY_BYTES + end - offset.min(length))?;
+            self.state.budget().reserve(KEY_BYTES + end - offset.min(length))?;
         }
         if let Some(place) = place {
-            return Ok(self.keyspace.overwrite(place, offset, bytes));
+            return Ok(self.state.overwrite(place, offset, bytes));
         }
         let mut value = alloc::vec![0; end];
         value[offset..].copy_from_slice(bytes);
         self.notify_new(key);
-        self.keyspace.set(self.db, key, Value::Exact(value.into()), NEVER);
+        self.state.set(self.db, key, Value::Exact(value.into()), NEVER);
         Ok(end)
     }
 }

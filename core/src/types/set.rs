@@ -175,6 +175,13 @@ impl Set {
         }
     }
 
+    /// Lets a test corrupt a large set.
+    #[cfg(test)]
+    pub(crate) fn damage(&mut self) {
+        let FormMut::Large(sorted) = self.form_mut() else { panic!("it is large") };
+        sorted.damage();
+    }
+
     fn form_mut(&mut self) -> FormMut<'_> {
         match self {
             Self::Small(packed) => FormMut::Small(packed),

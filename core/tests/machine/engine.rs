@@ -7,7 +7,8 @@ use steadfast_core::entry::{
     EntryError, Part, SEMANTICS_LEVEL, decode_op, encode_away, encode_bootstrap, encode_entry,
     encode_level, encode_parcel, encode_register, encode_retire, encode_tick, push_command,
 };
-use steadfast_core::machine::{GatewayState, StateMachine, WatchOutcome};
+use steadfast_core::machine::{StateMachine, WatchOutcome};
+use steadfast_core::state::gateways::GatewayState;
 use steadfast_core::state::settings::Settings;
 
 use crate::world::{Heard, NODE, Net, START, World, batch, snapshot_of, words};

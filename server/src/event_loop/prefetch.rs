@@ -4,8 +4,8 @@
 
 use std::ops::Range;
 
+use steadfast_core::base::prefetch::PREFETCHED_KEYS_MAX;
 use steadfast_core::commands;
-use steadfast_core::state::PREFETCHED_KEYS_MAX;
 use steadfast_replication::ports::Clock;
 
 use super::Shell;

@@ -7,6 +7,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::rdb::{FOOTER_BYTES, crc64};
 use steadfast_core::snapshot::{Dumped, DumpedPart};
+use steadfast_core::state::Replicated;
 
 use super::rdb::{FENCING_TOKEN, SAVE_MARKER, opcode};
 
@@ -75,7 +76,7 @@ impl RdbWriter {
 
     /// Writes the head and everything in a state apart from its keys.
     pub(super) fn for_state(
-        state: &StateMachine,
+        state: &Replicated,
         kind: FileKind,
         reads: Reads,
         out: &mut Vec<u8>,
@@ -90,7 +91,7 @@ impl RdbWriter {
         file
     }
 
-    fn settings_and_users(&mut self, state: &StateMachine, out: &mut Vec<u8>) {
+    fn settings_and_users(&mut self, state: &Replicated, out: &mut Vec<u8>) {
         for (name, value) in state.settings().all() {
             self.fact("steadfast-setting", format!("{name} {value}").as_bytes(), out);
         }
@@ -188,7 +189,7 @@ pub fn write_state(
     mut out: impl Write,
 ) -> io::Result<Option<u64>> {
     let mut bytes = Vec::new();
-    let mut file = RdbWriter::for_state(machine, FileKind::Backup, reads, &mut bytes);
+    let mut file = RdbWriter::for_state(machine.state(), FileKind::Backup, reads, &mut bytes);
     for db in machine.databases_in_use() {
         let mut cursor = b"0".to_vec();
         loop {

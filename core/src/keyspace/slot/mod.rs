@@ -29,6 +29,9 @@ use crate::types::value::{Inline, Item, ItemRef, Record, RecordRef, Value, Value
 /// Slots of a group: enough that memory which is begun and not full yet is little. A byte tells them apart.
 pub(crate) const GROUP_SLOTS: usize = 256;
 
+/// The message of the panic for an item that cannot be decoded.
+pub(crate) const UNREADABLE: &str = "an item in memory is corrupt, because the memory of this machine has failed or because of a bug";
+
 /// How long an item is taken to be before it is read.
 const ITEM_BYTES_PREFETCHED: usize = 112;
 /// As many as the processor can wait for.
@@ -173,12 +176,12 @@ impl Held {
         self.values.len() as u32 - 1
     }
 
-    fn take(&mut self, number: u32) -> Value {
+    fn take(&mut self, number: u32) -> Option<Value> {
         if number as usize + 1 == self.values.len() {
-            return self.values.pop().unwrap_or_default();
+            return self.values.pop();
         }
         self.free.push(number);
-        core::mem::take(&mut self.values[number as usize])
+        self.values.get_mut(number as usize).map(core::mem::take)
     }
 }
 
@@ -192,11 +195,6 @@ impl Slot {
     /// Takes out one of the values that take long to free, of a slot that nobody needs any more; the rest goes with the slot.
     pub(crate) fn pop_held(&mut self) -> Option<Value> {
         self.held.as_mut()?.values.pop()
-    }
-
-    /// How an item was used.
-    pub(crate) fn word(&self, position: usize) -> Option<&Cell<u32>> {
-        self.words.get(position)
     }
 
     /// Notes how an item is used.
@@ -225,12 +223,17 @@ impl<'a> SlotRef<'a> {
     #[inline(always)]
     #[allow(clippy::inline_always)] // as `Parts::read`
     fn parts_at(self, place: u64) -> Parts<'a> {
-        Parts::read(self.group.heap.at(place)).unwrap_or(Parts::FAILED)
+        Parts::read(self.group.heap.at(place)).expect(UNREADABLE)
     }
 
     #[inline]
     fn parts(self, position: usize) -> Parts<'a> {
         self.parts_at(self.index().place(position))
+    }
+
+    /// The LRU word of an item.
+    pub(super) fn word(self, position: usize) -> Option<&'a Cell<u32>> {
+        self.group.slots[usize::from(self.number)].words.get(position)
     }
 
     /// The first step of prefetching; each needs what the one before has asked for.
@@ -273,41 +276,41 @@ impl<'a> SlotRef<'a> {
         self.index().find(hash, |own| own == place).is_some()
     }
 
+    /// The item at a position, or `None` if it is corrupt.
     #[inline(always)]
     #[allow(clippy::inline_always)] // as `Parts::read`
-    pub(crate) fn item(self, position: usize) -> ItemRef<'a> {
-        let parts = self.parts_at(self.index().place(position));
-        let nothing = ValueRef::Inline(Inline::NOTHING);
+    pub(crate) fn try_item(self, position: usize) -> Option<ItemRef<'a>> {
+        let parts = Parts::read(self.group.heap.at(self.index().place(position)))?;
         let value = match parts.value {
             Ok(inline) => ValueRef::Inline(inline),
-            Err(number) => self.group.slots[usize::from(self.number)]
-                .held(number)
-                .map_or(nothing, ValueRef::Held),
+            Err(number) => ValueRef::Held(self.group.slots[usize::from(self.number)].held(number)?),
         };
         let Parts { key, expires_at, changed, granted, lock_ttl, .. } = parts;
-        ItemRef { key, record: RecordRef { value, expires_at, changed, granted, lock_ttl } }
+        Some(ItemRef { key, record: RecordRef { value, expires_at, changed, granted, lock_ttl } })
     }
 
-    pub(crate) fn items(self) -> impl ExactSizeIterator<Item = ItemRef<'a>> + Clone {
+    /// Only for changes, in which a panic stops the node. Lookups go through `Keyspace::item`, which records a corrupt item.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // as `Parts::read`
+    pub(super) fn item(self, position: usize) -> ItemRef<'a> {
+        self.try_item(position).expect(UNREADABLE)
+    }
+
+    pub(super) fn items(self) -> impl ExactSizeIterator<Item = ItemRef<'a>> + Clone {
         (0..self.len()).map(move |position| self.item(position))
     }
 
+    /// The position of a key. A corrupt item that may be the key counts as found, so that the key never seems to be missing.
     pub(crate) fn find(self, hash: u64, key: &[u8]) -> Option<usize> {
-        self.index().find(hash, |place| self.parts_at(place).key == key)
+        let may_be_key =
+            |place| Parts::read(self.group.heap.at(place)).is_none_or(|it| it.key == key);
+        self.index().find(hash, may_be_key)
     }
 
-    /// The same with its item, which is read once: the first one with a part of the hash mostly is it.
-    #[inline(always)]
-    #[allow(clippy::inline_always)] // as `Parts::read`
-    pub(crate) fn find_item(self, hash: u64, key: &[u8]) -> Option<(usize, ItemRef<'a>)> {
-        let mut position = self.index().find(hash, |_| true)?;
-        loop {
-            let item = self.item(position);
-            if item.key == key {
-                return Some((position, item));
-            }
-            position = self.find(hash, key)?;
-        }
+    /// The position of the first item that has a part of this hash.
+    #[inline]
+    pub(super) fn first_candidate(self, hash: u64) -> Option<usize> {
+        self.index().find(hash, |_| true)
     }
 
     /// The position of a key with this hash and this deadline.
@@ -339,10 +342,10 @@ impl<'a> SlotRef<'a> {
 
 /// The hash of what stands at a place.
 fn hash_at(heap: &Heap, hash_key: [u64; 2]) -> impl Fn(u64) -> u64 {
-    move |place| size_and_key(heap.at(place)).map_or(0, |(_, key)| hash_of(hash_key, key))
+    move |place| hash_of(hash_key, size_and_key(heap.at(place)).expect(UNREADABLE).1)
 }
 
-impl SlotMut<'_> {
+impl<'a> SlotMut<'a> {
     pub(crate) const fn as_ref(&self) -> SlotRef<'_> {
         SlotRef { group: self.group, number: self.number }
     }
@@ -378,7 +381,7 @@ impl SlotMut<'_> {
         let (index, slot, heap) = self.split();
         let place = index.place(position);
         index.swap_remove(position, hash_at(heap, hash_key));
-        let parts = Parts::read(heap.at(place)).unwrap_or(Parts::FAILED);
+        let parts = Parts::read(heap.at(place)).expect(UNREADABLE);
         let (key, size, record) = (parts.key.into(), parts.size, parts.take(&mut slot.held));
         heap.forget(place, size);
         if index.len() == 0 {
@@ -446,14 +449,14 @@ impl SlotMut<'_> {
     ) -> Record {
         let (index, slot, heap) = self.split();
         let place = index.place(position);
-        let before = Parts::read(heap.at(place)).unwrap_or(Parts::FAILED);
+        let before = Parts::read(heap.at(place)).expect(UNREADABLE);
         let (old, layout) = (before.take(&mut slot.held), before.layout());
         let new = make(&mut slot.held);
         if new.fits(layout) {
             new.write_over(layout, heap.at_mut(place));
         } else {
             let mut bytes = heap.lend();
-            let (size, key) = size_and_key(heap.at(place)).unwrap_or_default();
+            let (size, key) = size_and_key(heap.at(place)).expect(UNREADABLE);
             Parts { key, ..new }.write(&mut bytes);
             self.settle(position, size, bytes);
         }
@@ -490,7 +493,7 @@ impl SlotMut<'_> {
             Ok(string) => string,
             Err(number) => {
                 let held = self.held.as_mut().and_then(|it| it.values.get_mut(number as usize));
-                let Some(string) = held.map(Value::growing) else { return };
+                let string = held.expect(UNREADABLE).growing();
                 grow(string, length.saturating_sub(string.len()));
                 if length < string.len() {
                     string.truncate(length); // an edit is undone
@@ -545,9 +548,9 @@ impl SlotMut<'_> {
     }
 
     /// An item's value, if it is held beside the heap.
-    pub(crate) fn held_mut(&mut self, position: usize) -> Option<&mut Value> {
+    pub(super) fn into_held(self, position: usize) -> Option<&'a mut Value> {
         let number = self.parts(position).value.err()?;
-        self.held.as_mut()?.values.get_mut(number as usize)
+        self.group.slots[usize::from(self.number)].held.as_mut()?.values.get_mut(number as usize)
     }
 }
 
@@ -702,7 +705,8 @@ mod tests {
                 let before = words(&slot.as_ref().item(0));
                 let whole = slot.group.heap.at(slot.as_ref().index().place(0))[..size].to_vec();
                 slot.damage(0, byte, bit);
-                assert_ne!(words(&slot.as_ref().item(0)), before, "{byte} {bit}");
+                let found = slot.as_ref().try_item(0).map(|item| words(&item));
+                assert_ne!(found, Some(before), "{byte} {bit}");
                 let place = slot.as_ref().index().place(0);
                 slot.group.heap.overwrite(place, &whole);
             }

@@ -10,7 +10,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::Held;
+use super::{Held, UNREADABLE};
 
 use crate::types::value::{Inline, NEVER, Record, TtlClass};
 use crate::types::{length_and_rest, put_length};
@@ -47,7 +47,7 @@ pub(super) struct Parts<'a> {
 pub(super) struct Layout {
     head: (u8, usize),
     key_bytes: usize,
-    /// 0 where memory has failed.
+
     size: usize,
 }
 
@@ -86,24 +86,13 @@ fn number(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 impl<'a> Parts<'a> {
-    /// Stands for what can't be read: memory has failed.
-    pub(super) const FAILED: Self = Self {
-        key: &[],
-        expires_at: NEVER,
-        changed: 0,
-        granted: 0,
-        lock_ttl: None,
-        value: Ok(Inline::NOTHING),
-        size: 0,
-    };
-
     /// The item's contents, taken out of what is held; its bytes still stand there.
     #[inline]
     pub(super) fn take(&self, held: &mut Option<Box<Held>>) -> Record {
         let Self { expires_at, changed, granted, lock_ttl, .. } = *self;
         let value = match self.value {
             Ok(inline) => inline.to_value(),
-            Err(number) => held.as_mut().map(|held| held.take(number)).unwrap_or_default(),
+            Err(number) => held.as_mut().and_then(|held| held.take(number)).expect(UNREADABLE),
         };
         Record { value, expires_at, changed, granted, lock_ttl }
     }
@@ -113,7 +102,7 @@ impl<'a> Parts<'a> {
     pub(super) fn of(record: &'a mut Record, held: &mut Option<Box<Held>>) -> Self {
         let Record { expires_at, changed, granted, lock_ttl, .. } = *record;
         let value = if Inline::of(&record.value).is_some() {
-            Ok(Inline::of(&record.value).unwrap_or(Inline::NOTHING))
+            Ok(Inline::of(&record.value).expect("it was just checked"))
         } else {
             Err(held.get_or_insert_default().put(core::mem::take(&mut record.value)))
         };
@@ -187,7 +176,7 @@ impl<'a> Parts<'a> {
     /// Whether its numbers and its value would stand where those of that item do.
     #[inline]
     pub(super) fn fits(&self, layout: Layout) -> bool {
-        self.head() == layout.head && layout.size > 0
+        self.head() == layout.head
     }
 
     /// Writes them there, into the bytes that begin with that item. Its key stays.

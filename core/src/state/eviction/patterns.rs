@@ -1,10 +1,10 @@
 //! The value of `evict-protect-keys`: glob patterns for keys that are never evicted.
 
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::base::glob;
+use crate::state::settings::InvalidValue;
 
 /// The limit on the bytes of all patterns. Every candidate for eviction is matched against them.
 const PATTERNS_BYTES_MAX: usize = 4096;
@@ -18,15 +18,15 @@ impl KeyPatterns {
     ///
     /// # Errors
     /// The reason why the text is refused.
-    pub(crate) fn parse(text: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, InvalidValue> {
         if text.len() > PATTERNS_BYTES_MAX {
-            return Err(format!("the patterns must not exceed {PATTERNS_BYTES_MAX} bytes"));
+            return Err(InvalidValue::PatternsTooLong { bytes_max: PATTERNS_BYTES_MAX });
         }
         let text = core::str::from_utf8(text).ok().filter(|text| !text.contains('\0'));
-        let text = text.ok_or("the patterns must be UTF-8 without NUL; use ? for other bytes")?;
+        let text = text.ok_or(InvalidValue::PatternsNotText)?;
         let patterns: Vec<&str> = text.split_ascii_whitespace().collect();
         match patterns.iter().find(|pattern| glob::check(pattern.as_bytes()).is_err()) {
-            Some(pattern) => Err(format!("the pattern '{pattern}' is too complex")),
+            Some(pattern) => Err(InvalidValue::PatternTooComplex(String::from(*pattern))),
             None => Ok(Self(patterns.join(" "))),
         }
     }

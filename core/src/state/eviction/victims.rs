@@ -8,8 +8,9 @@ use core::cmp::Reverse;
 
 use super::{LockLike, Order, Protection, Victim};
 use crate::base::rng::Rng;
-use crate::keyspace::expiry_index::Deadline;
-use crate::state::{Keyspace, Place};
+
+use crate::keyspace::Place;
+use crate::state::State;
 
 /// Adjacent keys in one sample.
 const SAMPLE_KEYS: u64 = 24;
@@ -23,8 +24,8 @@ const HEAVIER_SAMPLES_MAX: usize = 4;
 const SCANNED_MAX: usize = 16_384;
 
 /// One search.
-pub(super) struct Search<'a> {
-    keyspace: &'a Keyspace,
+pub(crate) struct Search<'a> {
+    state: &'a State,
     rng: Rng,
     /// Keys in all databases.
     keys: u64,
@@ -38,11 +39,11 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// A search for at most `victims_max` keys that take about `bytes` together.
-    pub(super) fn new(keyspace: &'a Keyspace, bytes: u64, victims_max: usize, seed: u64) -> Self {
+    pub(crate) fn new(state: &'a State, bytes: u64, victims_max: usize, seed: u64) -> Self {
         Self {
-            keyspace,
+            state,
             rng: Rng::seeded(seed),
-            keys: keyspace.databases.iter().map(|database| database.key_count() as u64).sum(),
+            keys: state.keyspace.key_count() as u64,
             victims: Vec::new(),
             chosen: BTreeSet::new(),
             missing_bytes: bytes,
@@ -52,7 +53,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the victims; none if no key was found that may be evicted.
-    pub(super) fn run(mut self) -> Vec<Victim> {
+    pub(crate) fn run(mut self) -> Vec<Victim> {
         if self.keys == 0 {
             return Vec::new();
         }
@@ -74,7 +75,7 @@ impl<'a> Search<'a> {
     }
 
     fn order(&self) -> Order {
-        self.keyspace.settings().policy().order
+        self.state.settings().policy().order
     }
 
     fn is_done(&self) -> bool {
@@ -82,23 +83,23 @@ impl<'a> Search<'a> {
     }
 
     fn is_candidate(&self, place: Place) -> bool {
-        !self.chosen.contains(&place) && self.keyspace.protection(place) == Protection::Evictable
+        !self.chosen.contains(&place) && self.state.protection(place) == Protection::Evictable
     }
 
     /// The key with the highest number is evicted first.
     fn disuse(&self, place: Place) -> u64 {
         match self.order() {
             Order::Random | Order::SoonestDeadline => 0,
-            _ => self.keyspace.accesses.disuse(self.keyspace.access_word(place)),
+            _ => self.state.local.lru.disuse(self.state.lru_word(place)),
         }
     }
 
     /// Chooses the key that the policy has picked, or a heavier lock-like key in its place.
     fn choose(&mut self, picked: Place) {
         let place = self.heavier_than(picked).unwrap_or(picked);
-        let item = self.keyspace.item(place);
+        let item = self.state.keyspace.item(place);
         let (key, revision) = (item.key.to_vec(), item.record.changed);
-        let bytes = self.keyspace.eviction_gain(place);
+        let bytes = self.state.eviction_gain(place);
         self.chosen.insert(place);
         self.missing_bytes = self.missing_bytes.saturating_sub(bytes);
         self.victims.push(Victim { db: place.db as u16, key, revision, bytes });
@@ -114,8 +115,8 @@ impl<'a> Search<'a> {
 
     /// Up to `count` adjacent keys, from a random one on.
     fn adjacent(&mut self, count: u64) -> impl Iterator<Item = Place> + use<'a> {
-        let (keyspace, keys, first) = (self.keyspace, self.keys, self.rng.below(self.keys));
-        (0..count.min(keys)).filter_map(move |step| keyspace.place((first + step) % keys))
+        let (state, keys, first) = (self.state, self.keys, self.rng.below(self.keys));
+        (0..count.min(keys)).filter_map(move |step| state.place((first + step) % keys))
     }
 
     fn best_of_samples(&mut self) -> Option<Place> {
@@ -137,17 +138,20 @@ impl<'a> Search<'a> {
     /// the policy alone would take it first. Keys that were used since their creation are left to the policy: otherwise even the busiest
     /// large entry could never stay in the cache.
     fn heavier_than(&mut self, picked: Place) -> Option<Place> {
-        let keyspace = self.keyspace;
-        let weight_min = LockLike::of(&keyspace.item(picked))?.heavier_weight();
-        let may_exist = weight_min < self.absent_weight && keyspace.locks.has_weight(weight_min);
-        if !(may_exist && keyspace.settings().protects()) {
+        let state = self.state;
+        let weight_min = LockLike::of(&state.keyspace.item(picked))?.heavier_weight();
+        let may_exist =
+            weight_min < self.absent_weight && state.keyspace.locks().has_weight(weight_min);
+        if !(may_exist && state.settings().protects()) {
             return None;
         }
         for _ in 0..HEAVIER_SAMPLES_MAX {
             let sample = self.adjacent(SAMPLE_KEYS);
             let heaviest = sample
-                .filter(|place| !keyspace.accesses.was_reused(keyspace.access_word(*place)))
-                .filter_map(|place| Some((LockLike::of(&keyspace.item(place))?.weight(), place)))
+                .filter(|place| !state.local.lru.was_reused(state.lru_word(*place)))
+                .filter_map(|place| {
+                    Some((LockLike::of(&state.keyspace.item(place))?.weight(), place))
+                })
                 .filter(|(weight, place)| *weight >= weight_min && self.is_candidate(*place))
                 .max_by_key(|(weight, place)| (*weight, self.disuse(*place)));
             if let Some((_, place)) = heaviest {
@@ -158,20 +162,15 @@ impl<'a> Search<'a> {
         None
     }
 
-    fn place_of(&self, db: usize, due: Deadline) -> Option<Place> {
-        let slot = self.keyspace.db(db).slots.at(due.slot);
-        let position = slot.find_deadline(self.keyspace.hash_key, due.hash, due.at)?;
-        Some(Place { db, slot: due.slot, position })
-    }
-
     /// The evictable keys with the soonest deadlines.
     fn soonest(&self) -> Vec<Place> {
         let mut found = Vec::new();
-        for (db, database) in self.keyspace.databases.numbered() {
-            let due = database.deadlines.iter().filter_map(|due| self.place_of(db, due));
+        for (db, database) in self.state.keyspace.databases().numbered() {
+            let due =
+                database.deadlines().iter().map(|due| self.state.keyspace.find_deadline(db, due));
             found.extend(due.filter(|place| self.is_candidate(*place)).take(self.victims_max));
         }
-        found.sort_by_key(|place| self.keyspace.item(*place).record.expires_at);
+        found.sort_by_key(|place| self.state.keyspace.item(*place).record.expires_at);
         found
     }
 
@@ -179,16 +178,16 @@ impl<'a> Search<'a> {
     /// without a TTL cannot hide those with one, and then a run of adjacent keys. Returns keys of last resort only if it finds no others.
     fn scan(&mut self) -> Vec<Place> {
         let adjacent = self.adjacent(SCANNED_MAX as u64);
-        let expiring = self.keyspace.databases.numbered().flat_map(|(db, database)| {
-            let deadlines = &database.deadlines;
+        let expiring = self.state.keyspace.databases().numbered().flat_map(|(db, database)| {
+            let deadlines = database.deadlines();
             let rest = (deadlines.count() as usize).saturating_sub(SCANNED_MAX);
             let latest = deadlines.iter().rev().take(SCANNED_MAX);
             latest.chain(deadlines.iter().take(rest.min(SCANNED_MAX))).map(move |due| (db, due))
         });
-        let expiring = expiring.filter_map(|(db, due)| self.place_of(db, due));
+        let expiring = expiring.map(|(db, due)| self.state.keyspace.find_deadline(db, due));
         let mut last_resort = Vec::new();
         let mut is_evictable = |place: &Place| {
-            let protection = self.keyspace.protection(*place);
+            let protection = self.state.protection(*place);
             if protection == Protection::LastResort {
                 last_resort.push(*place);
             }
@@ -200,7 +199,8 @@ impl<'a> Search<'a> {
             found.extend(adjacent.filter(&mut is_evictable).take(wanted));
         }
         if found.is_empty() {
-            let weight = |place| LockLike::of(&self.keyspace.item(place)).map(LockLike::weight);
+            let weight =
+                |place| LockLike::of(&self.state.keyspace.item(place)).map(LockLike::weight);
             last_resort.sort_by_cached_key(|place| Reverse((weight(*place), self.disuse(*place))));
             return last_resort;
         }

@@ -1,10 +1,11 @@
-//! What has been deleted and is not freed yet: trees, and databases that were flushed. A million keys or members take long to free, and
-//! no turn may take long: they are freed in steps, between turns. Nothing in here is part of the state, and nothing reads it.
+//! Frees deleted trees and flushed databases in steps. Freeing a million keys at once would stall the event loop.
+//! A snapshot in progress delays that for the values that it still has to write.
 
 use alloc::vec::Vec;
 
-use crate::machine::StateMachine;
-use crate::state::Database;
+use crate::keyspace::Database;
+use crate::keyspace::cow::Written;
+use crate::state::State;
 use crate::types::value::Value;
 use crate::types::{Grave, Tree};
 
@@ -17,10 +18,10 @@ const COST_OF_KEY: usize = 3;
 /// What is freed right behind a command.
 const KEYS_AT_ONCE: usize = 64 * KEYS_PER_NODE;
 
-/// See the file's head.
+/// The deleted data that is not freed yet.
 #[derive(Debug, Default)]
-pub(crate) struct Reclaim {
-    pub(crate) grave: Grave,
+pub(crate) struct LazyFree {
+    grave: Grave,
     databases: Vec<Database>,
     /// What the command being applied has made, in keys: it may free as much, so that who writes without end leaves no more behind.
     made: usize,
@@ -46,28 +47,23 @@ pub(crate) fn size(value: &Value) -> Size {
     }
 }
 
-impl Reclaim {
-    /// Takes a database that nobody needs any more.
-    pub(crate) fn raze(&mut self, database: Database) {
-        self.unfreed_bytes += database.charged_bytes();
-        self.databases.push(database);
+impl LazyFree {
+    /// The queue for the trees of deleted values.
+    pub(crate) const fn queue(&mut self) -> &mut Grave {
+        &mut self.grave
     }
 
-    /// Takes what another one has left to free.
-    pub(crate) fn take_over(&mut self, mut other: Self) {
-        self.databases.append(&mut other.databases);
-        self.grave.take_over(other.grave);
-        self.unfreed_bytes += other.unfreed_bytes;
+    /// Queues deleted databases.
+    pub(crate) fn add_databases(&mut self, databases: impl IntoIterator<Item = Database>) {
+        for database in databases {
+            self.unfreed_bytes += database.charged_bytes();
+            self.databases.push(database);
+        }
     }
 
     /// Records that values of at most `bytes` are about to be buried.
     pub(crate) const fn note_unfreed(&mut self, bytes: u64) {
         self.unfreed_bytes += bytes;
-    }
-
-    /// An upper bound of the bytes that are not freed yet.
-    pub(crate) const fn unfreed_bytes(&self) -> u64 {
-        self.unfreed_bytes
     }
 
     /// So many keys, and nodes of trees, will have to be freed some day that were not there before.
@@ -81,11 +77,6 @@ impl Reclaim {
         self.note(0, (edits * NODES_PER_EDIT).min(before.nodes.max(after.nodes)));
     }
 
-    /// How much is left to free, as far as it has been come to.
-    pub(crate) fn len(&self) -> usize {
-        self.grave.len() + self.databases.len()
-    }
-
     /// Frees what is small at once, so that nothing waits where nothing large is deleted, and as much as was made.
     pub(crate) fn settle(&mut self) {
         let keys = KEYS_AT_ONCE + core::mem::take(&mut self.made);
@@ -97,7 +88,7 @@ impl Reclaim {
     }
 
     /// Frees what costs about as much as so many `keys`, and something at least; whether nothing is left.
-    pub(crate) fn step(&mut self, keys: usize) -> bool {
+    fn step(&mut self, keys: usize) -> bool {
         let mut left = keys.max(1);
         while left > 0
             && let Some(database) = self.databases.last_mut()
@@ -114,26 +105,66 @@ impl Reclaim {
     }
 }
 
-impl StateMachine {
-    /// Frees some of what has been deleted: what costs about as much as so many `keys`; whether nothing is left. The state does not change.
-    pub fn reclaim(&mut self, keys: usize) -> bool {
-        self.keyspace.reclaim(keys)
+impl State {
+    /// Frees deleted data, at about the cost of `keys` keys. Returns whether nothing is left.
+    pub(crate) fn reclaim(&mut self, keys: usize) -> bool {
+        self.local.lazy_free.step(keys)
     }
 
-    /// Databases and nodes of trees that nobody needs any more and that are not freed yet, as far as they have been come to.
-    pub fn unfreed(&self) -> usize {
-        self.keyspace.buried()
+    /// The number of tree nodes and databases that are queued.
+    pub(crate) fn unfreed(&self) -> usize {
+        self.local.lazy_free.grave.len() + self.local.lazy_free.databases.len()
     }
 
-    /// Gives up all keys, to free them in steps ([`Self::reclaim`]): another state is to come in the place of this one, which keeps the
-    /// rest until then.
-    pub fn give_up_keys(&mut self) {
-        self.abandon_snapshot();
-        self.keyspace.give_up_keys();
+    /// An upper bound of the bytes of deleted values that are not freed yet.
+    pub(crate) const fn unfreed_bytes(&self) -> u64 {
+        self.local.lazy_free.unfreed_bytes
     }
 
-    /// Takes the state in whose place this one is now, to free it in steps ([`Self::reclaim`]).
-    pub fn bury(&mut self, before: Self) {
-        self.keyspace.bury(before.keyspace);
+    /// Whether this replica holds memory that the others may not: for a snapshot in progress, or of deleted values.
+    #[inline]
+    pub(crate) const fn holds_local_memory(&self) -> bool {
+        self.replicated.keyspace.is_frozen() || self.unfreed_bytes() > 0
+    }
+
+    /// Queues all keys. The state is then useless until another one replaces it.
+    pub(crate) fn discard_keys(&mut self) {
+        self.local.lazy_free.add_databases(self.replicated.keyspace.take_databases());
+    }
+
+    /// Queues all data of the state that this one has replaced.
+    pub(crate) fn free_later(&mut self, mut old: Self) {
+        old.thaw();
+        old.discard_keys();
+        let (own, mut other) = (&mut self.local.lazy_free, old.local.lazy_free);
+        own.databases.append(&mut other.databases);
+        own.grave.take_over(other.grave);
+        own.unfreed_bytes += other.unfreed_bytes;
+    }
+
+    /// Starts to keep old values for a snapshot. Those of an earlier snapshot are queued.
+    pub(crate) fn freeze(&mut self) {
+        self.thaw();
+        self.replicated.keyspace.freeze();
+    }
+
+    /// Lets the snapshot in progress copy `bytes` of old values from now on.
+    pub(crate) fn allow_snapshot_copies(&mut self, bytes: u64) {
+        self.replicated.keyspace.allow_snapshot_copies(bytes);
+    }
+
+    /// Queues the old values before position `written` of database `db`, which the snapshot has written.
+    pub(crate) fn release_written(&mut self, db: usize, written: Written) {
+        let lazy_free = &mut self.local.lazy_free;
+        let flushed = self.replicated.keyspace.release_written(db, written, &mut lazy_free.grave);
+        lazy_free.add_databases(flushed);
+    }
+
+    /// Ends the snapshot in progress, and queues all old values that it has kept.
+    pub(crate) fn thaw(&mut self) {
+        let (keyspace, lazy_free) = (&mut self.replicated.keyspace, &mut self.local.lazy_free);
+        lazy_free.note_unfreed(keyspace.frozen_bytes());
+        let flushed = keyspace.thaw(&mut lazy_free.grave);
+        lazy_free.add_databases(flushed);
     }
 }

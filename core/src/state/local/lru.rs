@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 
 use crate::base::rng::Rng;
-use crate::state::Place;
+use crate::keyspace::Place;
+use crate::state::State;
 
 /// Milliseconds that a word cannot tell apart: so it goes round in a year.
 const TICK_MS: u64 = 16;
@@ -44,19 +45,19 @@ pub(crate) enum PastUse {
     Frequency(u8),
 }
 
-/// See the file's head.
+/// Computes the LRU or LFU word that the keyspace stores for each key.
 #[derive(Debug, Default)]
-pub(crate) struct Accesses {
+pub(crate) struct Lru {
     noted: Noted,
     now_ms: Cell<u64>,
     /// Draws whether a frequency grows.
     dice: Cell<u64>,
     /// What is read now counts for no use (CLIENT NO-TOUCH).
-    pub(crate) is_blind: Cell<bool>,
+    is_blind: Cell<bool>,
     /// Whether the running command is a read in the log, whose reply only its own client sees.
-    pub(crate) is_read_private: bool,
+    is_read_private: bool,
     /// Whether another node chooses what goes, which has to hear of what is read here.
-    pub(crate) tells: bool,
+    tells: bool,
     /// The key whose frequency the running command has counted last.
     last_counted: Cell<Option<Place>>,
     /// How dispensable the last key was that was evicted.
@@ -65,7 +66,31 @@ pub(crate) struct Accesses {
     untold: RefCell<Vec<(u16, Box<[u8]>)>>,
 }
 
-impl Accesses {
+impl Lru {
+    pub(crate) fn new(noted: Noted, now_ms: u64) -> Self {
+        Self { noted, now_ms: Cell::new(now_ms), ..Self::default() }
+    }
+
+    /// Sets whether reads leave the words as they are (CLIENT NO-TOUCH). Returns the previous setting.
+    pub(crate) const fn set_no_touch(&self, is_on: bool) -> bool {
+        self.is_blind.replace(is_on)
+    }
+
+    /// Sets whether the running command is a logged read whose reply only its own client sees.
+    pub(crate) const fn set_read_private(&mut self, is_private: bool) {
+        self.is_read_private = is_private;
+    }
+
+    /// Whether the reply of the running logged command may show the words.
+    pub(crate) const fn is_read_private(&self) -> bool {
+        self.is_read_private
+    }
+
+    /// Sets whether reads are queued for the leader, which chooses the keys to evict.
+    pub(crate) const fn report_reads(&mut self, is_on: bool) {
+        self.tells = is_on;
+    }
+
     /// Whether what is used now is noted.
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
@@ -90,7 +115,7 @@ impl Accesses {
     }
 
     /// The word of a key that the running command has created at `place`.
-    pub(crate) fn created(&self, place: Place) -> u32 {
+    fn created(&self, place: Place) -> u32 {
         self.last_counted.set(Some(place));
         self.first()
     }
@@ -105,7 +130,7 @@ impl Accesses {
     }
 
     /// The word of a key that was used like this; none if that is not what is noted.
-    pub(crate) fn word_of(&self, past: PastUse) -> Option<u32> {
+    fn word_of(&self, past: PastUse) -> Option<u32> {
         match (self.noted, past) {
             (Noted::Time, PastUse::Idle(seconds)) => {
                 let ticks = seconds.saturating_mul(1000).div_ceil(TICK_MS);
@@ -121,7 +146,7 @@ impl Accesses {
 
     /// The word of the key at `place` after another use. A command that reads a key and then changes it counts once, as in Redis.
     #[inline]
-    pub(crate) fn used(&self, place: Place, word: u32) -> u32 {
+    fn used(&self, place: Place, word: u32) -> u32 {
         match self.noted {
             Noted::Time => self.first() | 1,
             Noted::Frequency { .. } if self.last_counted.replace(Some(place)) == Some(place) => {
@@ -157,7 +182,7 @@ impl Accesses {
     /// A read on a follower changed the word of a key from `old` to `new`. Queues the key for the leader at its first read in each
     /// reporting period, or under LFU if its frequency changed. The first read of a lock-like key is always queued, because that key may
     /// otherwise be evicted ahead of its turn.
-    pub(crate) fn note_read(
+    fn note_read(
         &self,
         (old, new): (u32, u32),
         db: usize,
@@ -189,7 +214,7 @@ impl Accesses {
     }
 
     /// What two replicas know of a key, together.
-    pub(crate) fn together(&self, one: u32, other: u32) -> u32 {
+    fn together(&self, one: u32, other: u32) -> u32 {
         if self.disuse(one) <= self.disuse(other) { one } else { other }
     }
 
@@ -236,54 +261,104 @@ impl Accesses {
     }
 }
 
+impl State {
+    /// Counts a change of a key as a use.
+    #[inline]
+    pub(in crate::state) fn note_write(&mut self, place: Place) {
+        let (keyspace, lru) = (&mut self.replicated.keyspace, &self.local.lru);
+        match keyspace.lru_word(place) {
+            Some(word) => word.set(lru.used(place, word.get())),
+            None => keyspace.set_lru_word(place, lru.created(place)),
+        }
+    }
+
+    /// Counts a read of a key's value as a use.
+    #[inline]
+    pub(crate) fn note_read(&self, place: Place, key: &[u8]) {
+        let (Some(word), lru) = (self.keyspace.lru_word(place), &self.local.lru) else { return };
+        if lru.tells {
+            let old = word.replace(lru.used(place, word.get()));
+            self.report_read(place, key, (old, word.get()));
+        } else {
+            word.set(lru.used(place, word.get()));
+        }
+    }
+
+    #[inline(never)]
+    fn report_read(&self, place: Place, key: &[u8], words: (u32, u32)) {
+        let is_lock_like = || self.keyspace.item(place).record.lock_ttl.is_some();
+        self.local.lru.note_read(words, place.db, key, is_lock_like);
+    }
+
+    /// Sets the word of a key from the IDLETIME or FREQ argument of RESTORE.
+    pub(crate) fn note_past_use(&mut self, db: usize, key: &[u8], past: PastUse) {
+        if let (Some(word), Some(place)) =
+            (self.local.lru.word_of(past), self.keyspace.find(db, key))
+        {
+            self.replicated.keyspace.set_lru_word(place, word);
+        }
+    }
+
+    /// Merges the word that another node has reported for a key into this node's.
+    pub(crate) fn merge_lru_word(&self, db: usize, key: &[u8], theirs: u32) {
+        if let Some(word) =
+            self.keyspace.find(db, key).and_then(|place| self.keyspace.lru_word(place))
+        {
+            word.set(self.local.lru.together(word.get(), theirs));
+        }
+    }
+
+    /// The word of a key.
+    pub(crate) fn lru_word(&self, place: Place) -> u32 {
+        self.keyspace.lru_word(place).map_or(0, Cell::get)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const PLACE: Place = Place { db: 0, slot: 0, position: 0 };
 
-    fn noting(noted: Noted) -> Accesses {
-        let mut accesses = Accesses::default();
-        accesses.note(noted);
-        accesses.tell_time(1_000_000_000);
-        accesses
+    fn noting(noted: Noted) -> Lru {
+        Lru::new(noted, 1_000_000_000)
     }
 
     /// The one that was used last is kept longest, also when the word has gone round, or is a little ahead.
     #[test]
     fn time_goes_on() {
-        let accesses = noting(Noted::Time);
-        let early = accesses.first();
-        accesses.tell_time(1_000_005_000);
-        let late = accesses.used(PLACE, early);
-        assert_eq!(accesses.idle_seconds(early), Some(5));
-        assert!(accesses.was_reused(late) && !accesses.was_reused(early));
-        assert!(accesses.disuse(early) > accesses.disuse(late));
-        accesses.tell_time(1_000_004_000);
-        assert_eq!((accesses.disuse(late), accesses.frequency_of(late)), (0, None));
+        let lru = noting(Noted::Time);
+        let early = lru.first();
+        lru.tell_time(1_000_005_000);
+        let late = lru.used(PLACE, early);
+        assert_eq!(lru.idle_seconds(early), Some(5));
+        assert!(lru.was_reused(late) && !lru.was_reused(early));
+        assert!(lru.disuse(early) > lru.disuse(late));
+        lru.tell_time(1_000_004_000);
+        assert_eq!((lru.disuse(late), lru.frequency_of(late)), (0, None));
     }
 
     /// A frequency grows ever more slowly, and falls while nobody uses the key.
     #[test]
     fn frequencies_grow_and_fall() {
-        let accesses = noting(Noted::Frequency { log_factor: 10, decay_minutes: 1 });
-        let mut word = accesses.first();
-        assert_eq!(accesses.frequency_of(word), Some(5));
+        let lru = noting(Noted::Frequency { log_factor: 10, decay_minutes: 1 });
+        let mut word = lru.first();
+        assert_eq!(lru.frequency_of(word), Some(5));
         let uses = |word: &mut u32, count| {
             for _ in 0..count {
-                accesses.next_command();
-                *word = accesses.used(PLACE, *word);
+                lru.next_command();
+                *word = lru.used(PLACE, *word);
             }
         };
         uses(&mut word, 100);
-        let some = accesses.frequency_of(word).expect("it is noted");
+        let some = lru.frequency_of(word).expect("it is noted");
         uses(&mut word, 100_000);
-        let many = accesses.frequency_of(word).expect("it is noted");
+        let many = lru.frequency_of(word).expect("it is noted");
         // Redis's own table: 10 after a hundred uses, 142 after a hundred thousand.
         assert!((7..=14).contains(&some) && (110..=170).contains(&many), "{some} {many}");
-        accesses.tell_time(1_000_000_000 + 100 * MINUTE_MS);
-        assert_eq!(accesses.frequency_of(word), Some(many - 100));
-        accesses.tell_time(1_000_000_000 + 300 * MINUTE_MS);
-        assert_eq!(accesses.frequency_of(word), Some(0));
+        lru.tell_time(1_000_000_000 + 100 * MINUTE_MS);
+        assert_eq!(lru.frequency_of(word), Some(many - 100));
+        lru.tell_time(1_000_000_000 + 300 * MINUTE_MS);
+        assert_eq!(lru.frequency_of(word), Some(0));
     }
 }

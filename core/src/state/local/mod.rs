@@ -1,10 +1,75 @@
-//! Data that belongs to one node and is not replicated: LRU and LFU data, client-side caching, statistics and lazy freeing.
-//! Nothing here may influence the replicated state.
+//! Data that belongs to one node: LRU and LFU data, client-side caching, statistics, caches and lazy freeing. Replicas differ in all of
+//! it, so it must never influence the replicated state, or the result of a script that all replicas run.
 
 pub(super) mod lazy_free;
 pub(crate) mod lru;
-mod lru_hooks;
-pub(super) mod prefetch;
 pub mod stats;
 pub mod tracking;
-mod tracking_hooks;
+
+use core::cell::Cell;
+
+use lazy_free::LazyFree;
+use lru::Lru;
+use stats::Stats;
+use tracking::Touches;
+
+use crate::base::stamp::UnixMillis;
+use crate::script::cache::LocalScripts;
+use crate::script::report::ScriptReport;
+use crate::types::hyperloglog::Estimates;
+
+/// The part of the state that is local to this node.
+#[derive(Debug, Default)]
+pub(crate) struct Local {
+    pub(crate) lru: Lru,
+    pub(crate) stats: Stats,
+    /// The keys that the running request has read and changed.
+    pub(crate) tracking: Touches,
+    /// Read-only scripts that only this node has run.
+    pub(crate) scripts: LocalScripts,
+    /// The calls and log lines of the running script.
+    pub(crate) script_report: ScriptReport,
+    /// Recent results of PFCOUNT.
+    pub(crate) estimates: Estimates,
+    pub(super) lazy_free: LazyFree,
+    /// Whether the report lists the arguments of a script's calls, for MONITOR.
+    records_script_calls: bool,
+    /// The latest deadline that the running read has met and that has passed by the clock, but not yet by the log; 0 if none.
+    overdue: Cell<u64>,
+}
+
+impl Local {
+    pub(super) fn new(lru: Lru) -> Self {
+        Self { lru, ..Self::default() }
+    }
+
+    /// Sets whether [`Self::record_script_call`] records anything.
+    pub(crate) const fn monitor_scripts(&mut self, is_on: bool) {
+        self.records_script_calls = is_on;
+    }
+
+    /// Records a call of the running script for MONITOR.
+    pub(crate) fn record_script_call(&mut self, db: usize, argv: &[&[u8]]) {
+        if self.records_script_calls {
+            self.script_report.record_call(db, argv);
+        }
+    }
+
+    /// Starts a read outside the log. `clock` is log time by the node's estimate.
+    #[inline]
+    pub(crate) fn begin_read(&self, clock: UnixMillis) {
+        self.overdue.set(0);
+        self.lru.tell_time(clock.0);
+    }
+
+    /// Records that the running read has met a deadline that has passed by the clock, but not yet by the log.
+    pub(crate) fn note_overdue(&self, deadline: u64) {
+        self.overdue.set(self.overdue.get().max(deadline));
+    }
+
+    /// The log time that the running read has to wait for before it can be answered.
+    #[inline]
+    pub(crate) fn overdue(&self) -> Option<UnixMillis> {
+        Some(self.overdue.get()).filter(|at| *at > 0).map(UnixMillis)
+    }
+}

@@ -5,6 +5,9 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use crate::keyspace::Place;
+use crate::state::State;
+
 /// Bytes of keys that are kept for one request, with what they take beside. Who touches more may have touched anything.
 const TOUCHED_BYTES_MAX: usize = 4 << 20;
 /// What a key takes besides its bytes.
@@ -71,10 +74,6 @@ impl Default for Touches {
 }
 
 impl Touches {
-    pub(crate) const fn is_heard(&self) -> bool {
-        self.is_heard
-    }
-
     pub(crate) const fn hear(&mut self, is_heard: bool) {
         self.is_heard = is_heard;
     }
@@ -84,14 +83,14 @@ impl Touches {
     }
 
     /// A key was read.
-    pub(crate) fn read(&mut self, key: &[u8]) {
+    fn read(&mut self, key: &[u8]) {
         if let Some(touch) = self.touch(key) {
             touch.is_read = true;
         }
     }
 
     /// A key was changed, and what takes that back is in the first `undos` of the undo list.
-    pub(crate) fn change(&mut self, key: &[u8], undos: usize) {
+    fn change(&mut self, key: &[u8], undos: usize) {
         let mark = self.mark(undos);
         if let Some(touch) = self.touch(key) {
             touch.changed = touch.changed.min(mark);
@@ -100,7 +99,7 @@ impl Touches {
     }
 
     /// The same of all keys.
-    pub(crate) fn change_everything(&mut self, undos: usize) {
+    fn change_everything(&mut self, undos: usize) {
         self.everything = self.everything.min(self.mark(undos));
     }
 
@@ -153,6 +152,43 @@ impl Touches {
             core::mem::replace(self, Self { is_heard: self.is_heard, ..Self::default() });
         keys.retain(|touch| touch.is_changed() || touch.is_read);
         Touched { keys, is_everything: everything != NOT }
+    }
+}
+
+impl State {
+    /// Whether the keys that requests read and change are recorded.
+    pub(crate) const fn tracks_keys(&self) -> bool {
+        self.local.tracking.is_heard
+    }
+
+    /// Records keys that a command is about to read.
+    #[cold]
+    pub(crate) fn track_reads<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
+        keys.for_each(|key| self.local.tracking.read(key));
+    }
+
+    /// Records that a key has another value or deadline, or was deleted.
+    #[inline]
+    pub(in crate::state) fn track_change(&mut self, key: &[u8]) {
+        if self.tracks_keys() {
+            self.local.tracking.change(key, self.pending.undo.len());
+        }
+    }
+
+    /// Like [`Self::track_change`], for the key at `place`.
+    #[inline]
+    pub(in crate::state) fn track_change_at(&mut self, place: Place) {
+        if self.tracks_keys() {
+            let key = self.replicated.keyspace.item(place).key;
+            self.local.tracking.change(key, self.pending.undo.len());
+        }
+    }
+
+    /// Records that any key may have changed.
+    pub(in crate::state) fn track_all_changed(&mut self) {
+        if self.tracks_keys() {
+            self.local.tracking.change_everything(self.pending.undo.len());
+        }
     }
 }
 

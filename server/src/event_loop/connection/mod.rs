@@ -18,7 +18,7 @@ use std::task::{Context, Poll, ready};
 use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::state::PREFETCHED_KEYS_MAX;
+use steadfast_core::base::prefetch::PREFETCHED_KEYS_MAX;
 use steadfast_replication::ports::Clock;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::yield_now;

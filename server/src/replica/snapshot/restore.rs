@@ -93,7 +93,10 @@ impl<C: Clock> Shell<C> {
     /// read or to go on from.
     fn end_restore(&mut self) {
         let Some(restore) = &mut self.restore else { return };
-        let (index, read) = (restore.index, std::mem::take(&mut restore.restoring).finish());
+        let (index, read) = (
+            restore.index,
+            std::mem::take(&mut restore.restoring).finish().map(StateMachine::from),
+        );
         match self.judge(index, read) {
             Ok(machine) => {
                 self.restore = None;

@@ -74,7 +74,11 @@ impl Histogram {
             self.0.resize(class + 1, 0);
         }
         let sum = &mut self.0[class];
-        *sum = if is_added { *sum + bytes } else { *sum - bytes };
+        *sum = if is_added {
+            *sum + bytes
+        } else {
+            sum.checked_sub(bytes).expect("every lock-like key is counted")
+        };
     }
 
     fn change_all(&mut self, other: &Self, is_added: bool) {
@@ -103,7 +107,7 @@ pub(crate) struct LockUsage {
 
 impl LockUsage {
     /// Adds a key to the counts, or removes it.
-    pub(crate) fn count(&mut self, lock: LockLike, is_added: bool) {
+    pub(super) fn count(&mut self, lock: LockLike, is_added: bool) {
         self.by_size.change(lock.size_class(), lock.used_bytes, is_added);
         self.by_weight.change(lock.weight(), lock.used_bytes, is_added);
         if lock.is_token() {
@@ -112,7 +116,7 @@ impl LockUsage {
     }
 
     /// Adds the keys of a whole database to the counts, or removes them.
-    pub(crate) fn count_all(&mut self, database: &Self, is_added: bool) {
+    pub(super) fn count_all(&mut self, database: &Self, is_added: bool) {
         self.by_size.change_all(&database.by_size, is_added);
         self.by_weight.change_all(&database.by_weight, is_added);
         self.tokens_by_ttl.change_all(&database.tokens_by_ttl, is_added);

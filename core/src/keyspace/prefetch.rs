@@ -5,12 +5,11 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::Keyspace;
+use super::slot::SlotRef;
 use crate::base::key_hash::{hash_of, slot_of};
-use crate::keyspace::slot::SlotRef;
-use crate::state::Keyspace;
+use crate::base::prefetch::PREFETCHED_KEYS_MAX;
 
-/// Keys that are prefetched at once: as many as the processor can wait for.
-pub const PREFETCHED_KEYS_MAX: usize = 16;
 /// What is longer is rather a script than a key, and would take long to hash.
 const KEY_BYTES_MAX: usize = 256;
 
@@ -23,7 +22,7 @@ pub(crate) enum Intent {
 
 /// The keys that were prefetched last.
 #[derive(Debug, Default)]
-pub(in crate::state) struct Prefetched {
+pub(super) struct Prefetched {
     /// All of them, one behind the other.
     bytes: Vec<u8>,
     keys: Vec<Hashed>,
@@ -99,7 +98,7 @@ impl Keyspace {
 
     /// The slot of a key, and its hash there.
     #[inline]
-    pub(in crate::state) fn address(&self, key: &[u8]) -> (u16, u64) {
+    pub(crate) fn address(&self, key: &[u8]) -> (u16, u64) {
         let Prefetched { bytes, keys, current } = &mut *self.prefetched.borrow_mut();
         for (passed, known) in keys[*current..].iter().enumerate() {
             if known.is_of(key, bytes) {
@@ -121,7 +120,7 @@ mod tests {
     fn no_guess_moves_a_key() {
         let keys =
             [&b""[..], b"a", b"b", b"one:tail", b"two:tail", b"{a}tail", &[7; KEY_BYTES_MAX + 1]];
-        let (mut keyspace, mut rng) = (Keyspace::new(), Rng::seeded(1));
+        let (mut keyspace, mut rng) = (Keyspace::default(), Rng::seeded(1));
         let mut draw = || keys[rng.below(keys.len() as u64) as usize];
         for round in 0..200 {
             keyspace.prefetch(Intent::Write, (0..round % 20).map(|at| (2 * at, draw())));

@@ -33,7 +33,7 @@ impl Databases {
     }
 
     /// The allocated databases for modification, in order of their numbers.
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
         self.direct.iter_mut().chain(self.sparse.values_mut())
     }
 
@@ -43,7 +43,7 @@ impl Databases {
     }
 
     /// The allocated databases for modification, with their numbers, in order.
-    pub(crate) fn numbered_mut(&mut self) -> impl Iterator<Item = (usize, &mut Database)> {
+    pub(super) fn numbered_mut(&mut self) -> impl Iterator<Item = (usize, &mut Database)> {
         self.direct.iter_mut().enumerate().chain(self.sparse.iter_mut().map(|(db, it)| (*db, it)))
     }
 
@@ -74,7 +74,7 @@ impl Databases {
     }
 
     /// Exchanges the contents of two databases.
-    pub(crate) fn swap(&mut self, one: usize, other: usize) {
+    pub(super) fn swap(&mut self, one: usize, other: usize) {
         if one != other {
             let first = core::mem::take(&mut self[one]);
             self[one] = core::mem::replace(&mut self[other], first);

@@ -5,9 +5,9 @@
 
 use alloc::vec::Vec;
 
+use super::slot::{GROUP_SLOTS, Group};
 use super::{Database, Keyspace, Place, is_charged};
 use crate::base::key_hash::SLOTS;
-use crate::keyspace::slot::{GROUP_SLOTS, Group};
 
 /// Bytes of a database that has keys, without its groups. Most of them are the key counts.
 const BASE_BYTES: u64 = 72 << 10;
@@ -19,16 +19,16 @@ const _: () = assert!(size_of::<Group>() <= 25 << 10);
 impl Database {
     /// Estimated bytes of its keys and values, and the charge for its slot tables.
     pub(crate) const fn charged_bytes(&self) -> u64 {
-        self.used_bytes + self.table_bytes
+        self.usage.item_bytes + self.usage.table_bytes
     }
 
     /// The charge for its slot tables, divided among its keys.
     pub(crate) fn table_bytes_per_key(&self) -> u64 {
-        self.table_bytes / self.keys.max(1) as u64
+        self.usage.table_bytes / self.keys.max(1) as u64
     }
 
     /// The number of keys in the slots below `end`.
-    fn keys_below(&self, mut end: usize) -> u32 {
+    pub(super) fn keys_below(&self, mut end: usize) -> u32 {
         let mut keys = 0;
         while end > 0 {
             keys += self.counts.get(end).copied().unwrap_or(0);
@@ -75,12 +75,12 @@ impl Keyspace {
                 bytes = BASE_BYTES + GROUP_BYTES * groups.count() as u64;
             }
         }
-        self.table_bytes = self.table_bytes - database.table_bytes + bytes;
-        database.table_bytes = bytes;
+        self.usage.table_bytes = self.usage.table_bytes - database.usage.table_bytes + bytes;
+        database.usage.table_bytes = bytes;
     }
 
     /// Records a deletion in the slot of `place`, unless its database is charged. Returns the revision that the slot had before.
-    pub(super) fn record_deletion(&mut self, place: Place, revision: u64) -> u64 {
+    pub(crate) fn record_deletion(&mut self, place: Place, revision: u64) -> u64 {
         let database = &mut self.databases[place.db];
         if is_charged(place.db) {
             database.slots.at(place.slot).deleted_at
@@ -92,7 +92,7 @@ impl Keyspace {
     /// Frees the groups without keys that a committed SWAPDB has moved into these databases. Their deletions no longer matter, because
     /// the swap itself fails every earlier WATCH.
     #[cold]
-    pub(super) fn trim_swapped(&mut self, mut numbers: Vec<usize>) {
+    pub(crate) fn trim_swapped(&mut self, mut numbers: Vec<usize>) {
         numbers.sort_unstable();
         numbers.dedup();
         for db in numbers.into_iter().filter(|db| is_charged(*db)) {

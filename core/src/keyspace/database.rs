@@ -1,0 +1,175 @@
+//! One database: its slots, and the counters and indexes that follow from their items.
+
+use alloc::boxed::Box;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::cow::Frozen;
+use super::expiry_index::Deadlines;
+use super::locks::{LockLike, LockUsage};
+use super::slot_groups::Slots;
+use crate::base::key_hash::SLOTS;
+use crate::types::Grave;
+use crate::types::digest::deletion_term;
+use crate::types::value::ItemRef;
+
+/// The estimated memory of one database, or of all.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    /// Keys and values.
+    pub(super) item_bytes: u64,
+    /// The charge for slot tables (`slot_tables.rs`).
+    pub(super) table_bytes: u64,
+    pub(super) locks: LockUsage,
+}
+
+impl Usage {
+    /// Replaces the bytes of an item that changes in size. An item that does not exist has 0.
+    #[inline]
+    pub(super) fn resize_item(&mut self, before: u64, after: u64) {
+        let others = self.item_bytes.checked_sub(before);
+        self.item_bytes = others.expect("the memory estimate includes every item") + after;
+    }
+
+    /// Adds or subtracts a whole database.
+    pub(super) fn count_database(&mut self, database: &Self, is_added: bool) {
+        if is_added {
+            self.resize_item(0, database.item_bytes);
+            self.table_bytes += database.table_bytes;
+        } else {
+            self.resize_item(database.item_bytes, 0);
+            self.table_bytes -= database.table_bytes;
+        }
+        self.locks.count_all(&database.locks, is_added);
+    }
+
+    /// Adds an item to the lock counts of its database and of the total, or subtracts it, if it is lock-like.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // an item is large, and is cheaper to read in place than to pass
+    pub(super) fn count_lock(both: [&mut Self; 2], item: &ItemRef<'_>, is_added: bool) {
+        if let Some(lock) = LockLike::of(item) {
+            both.into_iter().for_each(|usage| usage.locks.count(lock, is_added));
+        }
+    }
+}
+
+/// One database. Only [`super::Keyspace`] changes it.
+#[derive(Debug, Default)]
+pub(crate) struct Database {
+    pub(super) slots: Slots,
+    /// A Fenwick tree over the slots' key counts, for uniform random keys. It may be empty while there are no keys.
+    pub(super) counts: Vec<u32>,
+    pub(super) keys: usize,
+    pub(super) usage: Usage,
+    pub(super) deadlines: Deadlines,
+    pub(super) digest: u128,
+    pub(super) swapped_at: u64,
+    pub(super) flushed_at: u64,
+    pub(super) frozen: Option<Box<Frozen>>,
+}
+
+impl Database {
+    pub(crate) const fn slots(&self) -> &Slots {
+        &self.slots
+    }
+
+    /// The expiry index.
+    pub(crate) const fn deadlines(&self) -> &Deadlines {
+        &self.deadlines
+    }
+
+    /// The old items that the snapshot in progress still needs. `None` once it has written this database.
+    pub(crate) fn frozen(&self) -> Option<&Frozen> {
+        self.frozen.as_deref()
+    }
+
+    /// The revision of the last SWAPDB.
+    pub(crate) const fn swapped_at(&self) -> u64 {
+        self.swapped_at
+    }
+
+    /// The revision of the last flush, which counts as a deletion in every slot.
+    pub(crate) const fn flushed_at(&self) -> u64 {
+        self.flushed_at
+    }
+
+    pub(crate) const fn key_count(&self) -> usize {
+        self.keys
+    }
+
+    /// Estimated bytes of the keys and values.
+    pub(crate) const fn used_bytes(&self) -> u64 {
+        self.usage.item_bytes
+    }
+
+    /// The sum of the slots' digests.
+    pub(crate) const fn digest(&self) -> u128 {
+        self.digest
+    }
+
+    /// Frees about `items` items of a deleted database, and subtracts the cost from `items`. Returns whether nothing is left.
+    pub(crate) fn free_piece(&mut self, items: &mut usize, grave: &mut Grave) -> bool {
+        self.thaw(grave);
+        while *items > 0 && self.deadlines.drop_first() {
+            *items -= 1;
+        }
+        self.slots.free_piece(items, grave) && self.deadlines.first().is_none()
+    }
+
+    pub(super) fn make_slots(&mut self) {
+        if self.slots.is_empty() {
+            self.slots.make();
+        }
+    }
+
+    /// Counts a key that was added to a slot, or removed from it.
+    pub(super) fn count(&mut self, slot: u16, is_added: bool) {
+        if self.counts.is_empty() {
+            self.counts = vec![0; SLOTS + 1];
+        }
+        self.keys = if is_added { self.keys + 1 } else { self.keys - 1 };
+        let mut at = usize::from(slot) + 1;
+        while let Some(count) = self.counts.get_mut(at) {
+            *count = if is_added { *count + 1 } else { *count - 1 };
+            at += at & at.wrapping_neg();
+        }
+    }
+
+    /// The slot and the position of the key at `rank`, counted slot by slot.
+    pub(super) fn place(&self, rank: usize) -> Option<(u16, usize)> {
+        let (mut at, mut left, mut step) = (0, u32::try_from(rank).ok()?, SLOTS);
+        while step > 0 {
+            if let Some(count) = self.counts.get(at + step).filter(|count| **count <= left) {
+                left -= count;
+                at += step;
+            }
+            step /= 2;
+        }
+        let slot = self.slots.get(at)?;
+        let position = left as usize;
+        (position < slot.len()).then_some((at as u16, position))
+    }
+
+    /// Sets the revision of a slot's last deletion, and returns the previous one.
+    pub(super) fn set_deleted_at(&mut self, slot: u16, revision: u64) -> u64 {
+        self.copy_for_snapshot(slot, None);
+        let old = core::mem::replace(&mut self.slots.at_mut(slot).deleted_at, revision);
+        self.add_terms(slot, deletion_term(slot, revision).wrapping_sub(deletion_term(slot, old)));
+        old
+    }
+
+    /// Adds to the digests of a slot and of the database.
+    pub(super) fn add_terms(&mut self, slot: u16, terms: u128) {
+        let mut slot = self.slots.at_mut(slot);
+        slot.digest = slot.digest.wrapping_add(terms);
+        self.digest = self.digest.wrapping_add(terms);
+    }
+
+    /// Asserts that the counters agree with each other. It reads no item.
+    pub(super) fn assert_counters(&self) {
+        let deadlines = (self.deadlines.count() as usize).max(self.deadlines.field_count());
+        assert_eq!(self.keys_below(SLOTS) as usize, self.keys, "the slots' key counts add up");
+        assert_eq!(self.keys == 0, self.usage.item_bytes == 0, "exactly the keys take memory");
+        assert!(deadlines <= self.keys, "the expiry index lists only keys that exist");
+    }
+}

@@ -1,0 +1,173 @@
+//! The part of the state that all replicas share, and its digest.
+
+use alloc::vec::Vec;
+
+use super::gateways::Gateways;
+use super::local::lru::Lru;
+use super::pubsub::Subscriptions;
+use super::settings::Settings;
+use super::waiters::Waiters;
+use crate::acl::Users;
+use crate::base::key_hash::slot_of;
+use crate::base::stamp::{Stamp, UnixMillis};
+use crate::base::xxh3::xxh3_128;
+use crate::entry::FIRST_LEVEL;
+use crate::keyspace::tombstones::Deletions;
+use crate::keyspace::{Keyspace, is_charged};
+use crate::script::cache::Scripts;
+use crate::script::functions::Libraries;
+
+/// Everything that is equal on all replicas at the same log index. A method of this type cannot see anything that is local to a node.
+///
+/// The snapshot decoder fills one in. Once a [`super::State`] owns it, other modules get only shared references to it. A new field needs
+/// a term in `digest`, a section in the snapshot, and an inverse in the undo list if commands change it.
+#[derive(Debug)]
+pub struct Replicated {
+    /// The index of the last entry that was applied.
+    pub(crate) applied: u64,
+    /// The stamp of the entry that is being applied, or of the last one.
+    pub(crate) stamp: Stamp,
+    /// 0 before the bootstrap.
+    pub(crate) cluster_id: u128,
+    /// The semantics level, which says what entries mean.
+    pub(crate) level: u32,
+
+    pub(crate) keyspace: Keyspace,
+    pub(crate) revision: u64,
+    pub(crate) tombstones: Deletions,
+    /// The bytes of all keys when the leader found nothing to evict; `u64::MAX` if it has found something since.
+    pub(crate) exhausted_at: u64,
+
+    pub(crate) gateways: Gateways,
+    pub(crate) waiters: Waiters,
+    pub(crate) subscriptions: Subscriptions,
+
+    pub(crate) settings: Settings,
+    pub(crate) users: Users,
+    pub(crate) scripts: Scripts,
+    pub(crate) libraries: Libraries,
+}
+
+impl Default for Replicated {
+    fn default() -> Self {
+        Self {
+            applied: 0,
+            stamp: Stamp::default(),
+            cluster_id: 0,
+            level: FIRST_LEVEL,
+            keyspace: Keyspace::default(),
+            revision: 0,
+            tombstones: Deletions::default(),
+            exhausted_at: u64::MAX,
+            gateways: Gateways::default(),
+            waiters: Waiters::default(),
+            subscriptions: Subscriptions::default(),
+            settings: Settings::default(),
+            users: Users::default(),
+            scripts: Scripts::default(),
+            libraries: Libraries::default(),
+        }
+    }
+}
+
+impl Replicated {
+    /// The stamp of the last entry that was applied.
+    pub const fn last_stamp(&self) -> Stamp {
+        self.stamp
+    }
+
+    /// The revision of the last change.
+    pub const fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// The settings that all nodes share.
+    pub const fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The ACL users.
+    pub const fn users(&self) -> &Users {
+        &self.users
+    }
+
+    /// The source code of all function libraries, in order of their names.
+    pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
+        self.libraries.iter().map(|library| library.text())
+    }
+
+    /// The LRU clock of a replica that starts from this state.
+    pub(crate) fn initial_lru(&self) -> Lru {
+        Lru::new(self.settings.noted(), self.stamp.time.0)
+    }
+
+    /// The number of nodes besides the leader that it has reached within `min-replicas-max-lag`. `None` if writes need no replicas.
+    #[inline]
+    pub(crate) fn good_replicas(&self) -> Option<u64> {
+        let (_, lag_seconds) = self.settings.min_replicas()?;
+        let lag_ms = |since: UnixMillis| self.stamp.time.0.saturating_sub(since.0);
+        let away = self.gateways.iter().map(|(_, gateway)| gateway.away_since);
+        let good =
+            away.filter(|since| since.is_none_or(|since| lag_ms(since) <= lag_seconds * 1000));
+        Some((good.count() as u64).saturating_sub(1))
+    }
+
+    /// Whether there are fewer good replicas than `min-replicas-to-write` demands.
+    #[inline]
+    pub(crate) fn has_too_few_replicas(&self) -> bool {
+        self.settings.min_replicas().is_some_and(|(count, _)| self.good_replicas() < Some(count))
+    }
+
+    /// Whether a missing key may have existed at some time after `revision`.
+    pub(crate) fn was_there_since(&self, db: usize, key: &[u8], revision: u64) -> bool {
+        let database = self.keyspace.db(db);
+        let in_slot = is_charged(db) || database.slots().at(slot_of(key)).deleted_at > revision;
+        database.flushed_at() > revision
+            || (in_slot
+                && self.tombstones.has(db, self.keyspace.hash(key), revision) != Some(false))
+    }
+
+    /// One number for the whole state. Replicas that have applied the same entries have the same digest.
+    pub(crate) fn digest(&self) -> u128 {
+        let mut terms = Vec::new();
+        let mut put = |number: u128| terms.extend_from_slice(&number.to_le_bytes());
+        put(u128::from(self.stamp.time.0));
+        put(u128::from(self.stamp.seed));
+        put(u128::from(self.stamp.wall_offset.0 as u64));
+        put(self.cluster_id);
+        put(u128::from(self.level));
+        put(u128::from(self.revision));
+        put(u128::from(self.exhausted_at));
+        self.keyspace.hash_key().iter().for_each(|word| put(u128::from(*word)));
+        for (db, database) in self.keyspace.databases().replicated() {
+            put(db as u128);
+            put(database.digest());
+            put(u128::from(database.swapped_at()));
+            put(u128::from(database.flushed_at()));
+        }
+        for (node, gateway) in self.gateways.iter() {
+            put(u128::from(node));
+            put(u128::from(gateway.state.incarnation));
+            put(u128::from(gateway.state.passed));
+            put(xxh3_128(gateway.announced.as_bytes()));
+            put(xxh3_128(&gateway.joined));
+            put(u128::from(gateway.flags()));
+            put(u128::from(gateway.room_bytes));
+            gateway.away_since.inspect(|since| put(u128::from(since.0)));
+            if !gateway.start_record.is_empty() {
+                put(xxh3_128(&gateway.start_record));
+            }
+        }
+        put(self.waiters.digest());
+        put(u128::from(self.waiters.next_number()));
+        let (loaded, evaled) = self.scripts.names();
+        loaded.for_each(|sha| put(xxh3_128(sha)));
+        evaled.for_each(|sha| put(!xxh3_128(sha)));
+        put(self.subscriptions.digest());
+        self.settings.values().iter().for_each(|value| put(u128::from(*value)));
+        put(xxh3_128(self.settings.protected_keys().text().as_bytes()));
+        Some(self.users.digest()).filter(|term| *term != 0).into_iter().for_each(&mut put);
+        self.libraries.digests().for_each(&mut put);
+        xxh3_128(&terms)
+    }
+}
