@@ -56,7 +56,7 @@ impl OutputLimit {
 
 impl OutputLimits {
     /// As CONFIG GET tells them.
-    pub fn show(self) -> String {
+    pub(crate) fn show(self) -> String {
         let (normal, replica, pubsub) = (self.normal, self.replica, self.pubsub);
         format!("normal {} slave {} pubsub {}", normal.show(), replica.show(), pubsub.show())
     }
@@ -65,7 +65,7 @@ impl OutputLimits {
     ///
     /// # Errors
     /// Redis's words for what is wrong; nothing is changed then.
-    pub fn with(mut self, text: &str) -> Result<Self, ValueError> {
+    pub(crate) fn with(mut self, text: &str) -> Result<Self, ValueError> {
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
         let (classes, []) = words.as_chunks::<4>() else {
             return Err(ValueError::Invalid(
@@ -121,7 +121,7 @@ impl ClientsLimit {
     ///
     /// # Errors
     /// Redis's words for what is wrong.
-    pub fn parse(text: &str) -> Result<Self, ValueError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ValueError> {
         let Some(percent) = text.strip_suffix('%') else {
             let bytes = parse_memory(text)
                 .ok_or(ValueError::Invalid("argument must be a memory or percent value"))?;
@@ -137,7 +137,7 @@ impl ClientsLimit {
     }
 
     /// The value for CONFIG GET.
-    pub fn show(self) -> String {
+    pub(crate) fn show(self) -> String {
         match self {
             Self::Bytes(bytes) => bytes.to_string(),
             Self::Percent(percent) => format!("{percent}%"),

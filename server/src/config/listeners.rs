@@ -79,12 +79,12 @@ impl Default for TlsSettings {
 
 impl TlsSettings {
     /// Whether anybody speaks it.
-    pub const fn is_used(&self) -> bool {
+    pub(crate) const fn is_used(&self) -> bool {
         self.port > 0 || self.cluster
     }
 
     /// Whether this version may be spoken, by Redis's name for it.
-    pub fn allows(&self, protocol: &str) -> bool {
+    pub(crate) fn allows(&self, protocol: &str) -> bool {
         self.protocols.is_empty()
             || self.protocols.split(' ').any(|own| own.eq_ignore_ascii_case(protocol))
     }

@@ -56,7 +56,8 @@ pub use start::Started;
 pub use start_values::Sources;
 pub use stats::Watching;
 pub use users::UserLine;
-pub use value::{Announced, address, parse_address, parse_cluster, parse_duration, parse_memory};
+pub(crate) use value::{Announced, parse_memory};
+pub use value::{address, parse_address, parse_cluster};
 
 use limits::{ClientsLimit, OutputLimits};
 use secret::Secret;
@@ -301,7 +302,7 @@ const CLIENT_PART: u64 = 16;
 const CLIENT_BYTES_MIN: u64 = 8 << 20;
 
 /// Silence on an accepted connection after which the system asks whether the other end is still there: Redis's default.
-pub const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
+pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
 
 /// Ticks in the election timeout and between heartbeats: 0.7 s (an election begins 0.8 to 1.35 s after the leader's last word), and 0.1 s.
 /// Nodes with other ones speak another `PROTOCOL`, for leases rely on it.
@@ -313,7 +314,7 @@ impl Config {
     ///
     /// # Errors
     /// A sentence that says what contradicts what.
-    pub fn validate(&self) -> Result<(), ValidationError> {
+    pub(crate) fn validate(&self) -> Result<(), ValidationError> {
         if self.max_request > MAX_REQUEST_MAX {
             return Err(ValidationError::MaxRequest(self.max_request));
         }
@@ -389,7 +390,7 @@ impl Config {
     }
 
     /// The same, if it is found on this host when nothing else is said.
-    pub fn announced_at(&self, host: String) -> Announced {
+    pub(crate) fn announced_at(&self, host: String) -> Announced {
         let (host, port) = parse_address(&self.announce).unwrap_or((host, self.port));
         let parts = &self.announced_parts;
         let by_name = parts.endpoint_type.as_deref() == Some("hostname");
@@ -405,12 +406,12 @@ impl Config {
     }
 
     /// The hosts at which clients are waited for, and whether each may be missing on this machine.
-    pub fn hosts(&self) -> impl Iterator<Item = (&str, bool)> {
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = (&str, bool)> {
         hosts_of(&self.bind)
     }
 
     /// The same of the port for figures and health.
-    pub fn metrics_hosts(&self) -> impl Iterator<Item = (&str, bool)> {
+    pub(crate) fn metrics_hosts(&self) -> impl Iterator<Item = (&str, bool)> {
         hosts_of(&self.metrics_bind)
     }
 
@@ -436,7 +437,7 @@ impl Config {
 
     /// Bytes of data that this node can hold, by the state's own count; 0 for any number. What is left is for the process itself, for
     /// snapshots under way, and for what the allocator can't use.
-    pub const fn room_bytes(&self) -> u64 {
+    pub(crate) const fn room_bytes(&self) -> u64 {
         let data = self.memory_bytes() / 100 * ROOM_PERCENT;
         let data = data.saturating_sub(PROCESS_BYTES).saturating_sub(self.log_room_bytes());
         let least = self.memory_bytes() / ROOM_PART_MIN + 1;
@@ -475,7 +476,7 @@ impl Config {
 
     /// The most that data may take together with what a snapshot under way keeps of it: a quarter of what is left beside the data.
     /// Beyond that writes wait for the snapshot. None if there is no limit.
-    pub const fn snapshot_room_bytes(&self) -> Option<u64> {
+    pub(crate) const fn snapshot_room_bytes(&self) -> Option<u64> {
         let data = self.room_bytes();
         let rest = self.memory_bytes().saturating_sub(data + PROCESS_BYTES);
         let rest = rest.saturating_sub(self.log_room_bytes());
@@ -502,7 +503,7 @@ impl Config {
     }
 
     /// Replication's part.
-    pub fn replication(&self, seed: u64) -> ReplicationConfig {
+    pub(crate) fn replication(&self, seed: u64) -> ReplicationConfig {
         let snapshot_log_grows = self.snapshot_log_bytes == 0;
         let snapshot_log_bytes =
             if snapshot_log_grows { self.snapshot_log_bytes_min } else { self.snapshot_log_bytes };

@@ -21,7 +21,7 @@ impl Config {
     ///
     /// # Errors
     /// The system's; the file is then what it was.
-    pub fn rewrite(&self, shared: &Settings, users: &Users) -> io::Result<bool> {
+    pub(crate) fn rewrite(&self, shared: &Settings, users: &Users) -> io::Result<bool> {
         let Some(path) = &self.file else { return Ok(false) };
         let text = self.rewritten(&String::from_utf8_lossy(&fs::read(path)?), shared, users);
         let new = Path::new(path).with_extension("rewrite");

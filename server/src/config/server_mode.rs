@@ -70,7 +70,7 @@ impl ServerMode {
     }
 
     /// The mode that INFO and HELLO report to a client, which may be connected to the Sentinel port.
-    pub const fn name(&self, at_sentinel: bool) -> &'static str {
+    pub(crate) const fn name(&self, at_sentinel: bool) -> &'static str {
         match (at_sentinel, self.cluster_enabled) {
             (true, _) => "sentinel",
             (false, true) => "cluster",
@@ -82,7 +82,7 @@ impl ServerMode {
 impl Config {
     /// Whether followers report themselves as replicas. Cluster and Sentinel clients may verify that, but some plain clients refuse to
     /// write to a replica.
-    pub const fn reports_replicas(&self) -> bool {
+    pub(crate) const fn reports_replicas(&self) -> bool {
         self.mode.cluster_enabled || self.sentinel_port != 0
     }
 }

@@ -33,12 +33,12 @@ impl Default for Watching {
 
 impl Watching {
     /// From when on a command is slow; none if none ever is.
-    pub fn slower_than(&self) -> Option<Duration> {
+    pub(crate) fn slower_than(&self) -> Option<Duration> {
         u64::try_from(self.slowlog_log_slower_than).ok().map(Duration::from_micros)
     }
 
     /// From when on an event is kept; the longest time there is, if none is.
-    pub const fn latency_threshold(&self) -> Duration {
+    pub(crate) const fn latency_threshold(&self) -> Duration {
         match self.latency_monitor_threshold {
             0 => Duration::MAX,
             millis => Duration::from_millis(millis),

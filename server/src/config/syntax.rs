@@ -31,7 +31,7 @@ impl Form {
     ///
     /// # Errors
     /// Redis's words for what is wrong.
-    pub fn read(self, words: &[String]) -> Result<String, ValueError> {
+    pub(crate) fn read(self, words: &[String]) -> Result<String, ValueError> {
         if self.has_words() {
             return Ok(words.join(" "));
         }
@@ -75,17 +75,17 @@ impl Form {
     }
 
     /// Whether there may be any number of words.
-    pub const fn has_words(self) -> bool {
+    pub(crate) const fn has_words(self) -> bool {
         matches!(self, Self::Words(_) | Self::SecretWords(_))
     }
 
     /// Whether only those may see it who may ask for settings.
-    pub const fn is_secret(self) -> bool {
+    pub(crate) const fn is_secret(self) -> bool {
         matches!(self, Self::Secret(_) | Self::SecretWords(_))
     }
 
     /// What somebody has written there, for people.
-    pub const fn quote(self, words: &str) -> &str {
+    pub(crate) const fn quote(self, words: &str) -> &str {
         if self.is_secret() { "(hidden)" } else { words }
     }
 

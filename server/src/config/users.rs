@@ -23,7 +23,7 @@ pub(crate) const UNKNOWN_PASSWORD: &str = "(redacted)";
 
 impl Config {
     /// Where the ACL file is, if there is one: beside the data, unless its path says otherwise, as in Redis.
-    pub fn acl_path(&self) -> Option<PathBuf> {
+    pub(crate) fn acl_path(&self) -> Option<PathBuf> {
         (!self.aclfile.is_empty()).then(|| Path::new(&self.dir).join(&self.aclfile))
     }
 

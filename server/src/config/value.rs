@@ -8,12 +8,12 @@ use steadfast_replication::membership::{HOST_BYTES_MAX, Member};
 use super::error::ValueError;
 
 /// An amount of memory as Redis writes it: `256mb`.
-pub fn parse_memory(text: &str) -> Option<u64> {
+pub(crate) fn parse_memory(text: &str) -> Option<u64> {
     steadfast_core::base::number::parse_memory(text.as_bytes())
 }
 
 /// `1500ms`, `10s`, `2m`, or a plain number of milliseconds.
-pub fn parse_duration(text: &str) -> Option<Duration> {
+pub(super) fn parse_duration(text: &str) -> Option<Duration> {
     let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(split);
     let number: u64 = number.parse().ok()?;
@@ -43,7 +43,7 @@ pub fn parse_address(text: &str) -> Option<(String, u16)> {
 /// Where clients find a node, as nodes tell each other: `host:port`, or `host:port,port` if there is one for TLS, too. A port is 0 if there
 /// is none.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Announced {
+pub(crate) struct Announced {
     /// Its host.
     pub host: String,
     /// Its port.
@@ -54,7 +54,7 @@ pub struct Announced {
 
 impl Announced {
     /// What was told; none if that is of another form.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let Some((plain, secure)) = text.rsplit_once(',') else {
             let (host, port) = parse_address(text)?;
             return Some(Self { host, port, tls_port: 0 });
@@ -68,7 +68,7 @@ impl Announced {
     }
 
     /// The port for clients that speak TLS, or for those that do not, if it has one; else the other.
-    pub const fn port_for(&self, speaks_tls: bool) -> u16 {
+    pub(crate) const fn port_for(&self, speaks_tls: bool) -> u16 {
         if speaks_tls && self.tls_port > 0 || self.port == 0 { self.tls_port } else { self.port }
     }
 }

@@ -1,7 +1,7 @@
 //! The HTTP port: `/metrics`, `/healthz` and `/readyz`. It runs on a thread of its own, so that it answers during a long script. It needs
 //! no password, so it reveals no keys, values or addresses, and no settings except limits.
 
-pub mod metrics;
+pub(crate) mod metrics;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

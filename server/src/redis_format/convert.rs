@@ -66,7 +66,7 @@ pub(super) fn read_value<R: Read>(
 
 /// Converts a payload of DUMP or FUNCTION DUMP that is too new for RESTORE and FUNCTION RESTORE. `None` if it needs no conversion or can't
 /// be converted; the command then decides about it.
-pub fn convert_payload(payload: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn convert_payload(payload: &[u8]) -> Option<Vec<u8>> {
     let (summed, sum) = payload.split_last_chunk::<8>()?;
     let version = Version(u16::from_le_bytes(*summed.last_chunk()?));
     if !version.is_newer_than_restore() || crc64(0, summed) != u64::from_le_bytes(*sum) {

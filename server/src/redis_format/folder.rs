@@ -99,7 +99,7 @@ impl Files {
     }
 
     /// Nothing that came later is in the files, in seconds of Unix time. Saving a dump.rdb takes a while: its beginning counts.
-    pub fn written_at(&self) -> u64 {
+    pub(crate) fn written_at(&self) -> u64 {
         let began = || {
             let facts = head(&mut Input::new(File::open(&self.place).ok()?, 0));
             str::from_utf8(facts.get(&b"ctime"[..])?).ok()?.parse().ok()
@@ -113,7 +113,7 @@ impl Files {
     ///
     /// # Errors
     /// A sentence: a manifest can't be read, or names files that are missing.
-    pub fn within(folder: &Path, names: &Names) -> Result<Option<Self>, FilesError> {
+    pub(crate) fn within(folder: &Path, names: &Names) -> Result<Option<Self>, FilesError> {
         let rdb = Some(folder.join(&names.rdb)).filter(|path| path.is_file());
         let (rdb, aof) = (rdb.map(|path| Self::rdb(&path)), Self::append_only(folder, names)?);
         let (Some(rdb), Some(aof)) = (&rdb, &aof) else { return Ok(rdb.or(aof)) };
@@ -127,7 +127,7 @@ impl Files {
     ///
     /// # Errors
     /// A sentence: its manifest can't be read, or names files that are missing.
-    pub fn append_only(folder: &Path, names: &Names) -> Result<Option<Self>, FilesError> {
+    pub(crate) fn append_only(folder: &Path, names: &Names) -> Result<Option<Self>, FilesError> {
         let manifest_name = format!("{}.manifest", names.aof);
         let (inner, alone) = (folder.join(&names.folder), folder.join(&manifest_name));
         let path = inner.join(manifest_name);
@@ -143,14 +143,14 @@ impl Files {
     }
 
     /// Bytes of all files.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let size = |path: &PathBuf| fs::metadata(path).map_or(0, |facts| facts.len());
         self.paths.iter().map(size).sum()
     }
 }
 
 /// When a file was last written to, in seconds of Unix time: archives keep no more of it.
-pub fn written_at(path: &Path) -> u64 {
+pub(crate) fn written_at(path: &Path) -> u64 {
     let time = fs::metadata(path).and_then(|facts| facts.modified()).ok();
     time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |since| since.as_secs())
 }

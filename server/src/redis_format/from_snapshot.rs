@@ -17,7 +17,7 @@ const OUTPUT_BYTES: usize = 64 << 10;
 
 /// A conversion in progress.
 #[derive(Debug)]
-pub struct Converter {
+pub(crate) struct Converter {
     snapshot: Restoring,
     kind: FileKind,
     reads: Reads,
@@ -30,7 +30,7 @@ pub struct Converter {
 impl Converter {
     /// A converter for a snapshot of a state that the Redis releases `reads` can load. The temporary file is created in `dir` when it is
     /// needed. Without a `dir`, its content stays in memory.
-    pub fn new(kind: FileKind, reads: Reads, dir: Option<&Path>) -> Self {
+    pub(crate) fn new(kind: FileKind, reads: Reads, dir: Option<&Path>) -> Self {
         let blocks = dir.map_or_else(
             || SpooledTempFile::new(usize::MAX),
             |dir| SpooledTempFile::new_in(BLOCK_BYTES_IN_MEMORY_MAX, dir),
@@ -48,7 +48,7 @@ impl Converter {
     ///
     /// # Errors
     /// Writing fails, or the snapshot is damaged or has a value that `reads` can't load.
-    pub fn feed(&mut self, bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn feed(&mut self, bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
         self.snapshot.feed(bytes).map_err(io::Error::other)?;
         let mut buffer = Vec::new();
         for mut dumped in self.snapshot.dumped() {
@@ -77,7 +77,7 @@ impl Converter {
     }
 
     /// Appends the end of the file to `out`. False, with nothing appended, if the snapshot has not been read to its end.
-    pub fn finish(&mut self, out: &mut Vec<u8>) -> bool {
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> bool {
         let is_whole = self.snapshot.is_whole();
         if is_whole {
             self.file(out).end(out);

@@ -35,7 +35,7 @@ const RESERVED_PREFIXES: [&str; 11] = [
 const ALWAYS_RESERVED_PREFIXES: [&str; 3] = ["adopted-", "damaged-", "replaced-"];
 
 /// Whether a node could take a file of this name for one of its own, and overwrite or delete it.
-pub fn is_reserved_name(name: &str) -> bool {
+pub(crate) fn is_reserved_name(name: &str) -> bool {
     let extension = Path::new(name).extension().unwrap_or_default();
     let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(*prefix));
     extension == "part"
@@ -45,14 +45,14 @@ pub fn is_reserved_name(name: &str) -> bool {
 
 /// Identifies the content of a file, whatever its date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fingerprint {
+pub(crate) struct Fingerprint {
     length: u64,
     checksum: u64,
 }
 
 impl Fingerprint {
     /// The fingerprint of an RDB file of this length that ends with this checksum.
-    pub const fn new(length: u64, checksum: u64) -> Self {
+    pub(crate) const fn new(length: u64, checksum: u64) -> Self {
         Self { length, checksum }
     }
 
@@ -60,7 +60,7 @@ impl Fingerprint {
     ///
     /// # Errors
     /// The file can't be read.
-    pub fn of_rdb(path: &Path) -> io::Result<Self> {
+    pub(crate) fn of_rdb(path: &Path) -> io::Result<Self> {
         let mut file = File::open(path)?;
         let (length, mut head, mut tail) = (file.metadata()?.len(), [0; 9], [0; 8]);
         file.read_at(&mut head, 0)?;
@@ -88,7 +88,7 @@ impl Fingerprint {
 
 /// How a node knows a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FileStatus {
+pub(crate) enum FileStatus {
     /// It is the last one that the node wrote under this name.
     Saved,
     /// The node has imported it.
@@ -139,7 +139,7 @@ impl Line {
 
 /// The list of known files of one data directory.
 #[derive(Debug)]
-pub struct KnownFiles {
+pub(crate) struct KnownFiles {
     dir: PathBuf,
     /// The open directory, for syncing it. Opening it again would look like a backup that begins (`os/dir_watch.rs`). `None` on a node
     /// without persistence, which never writes the list.
@@ -149,7 +149,7 @@ pub struct KnownFiles {
 
 impl KnownFiles {
     /// Reads the list. One that is missing or unreadable is empty, so that at worst the operator is asked about a file again.
-    pub fn read(dir: &Path, handle: Option<File>) -> Self {
+    pub(crate) fn read(dir: &Path, handle: Option<File>) -> Self {
         let path = dir.join(LIST);
         let text = fs::read_to_string(&path).unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
@@ -164,17 +164,17 @@ impl KnownFiles {
     }
 
     /// The data directory.
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// Whether this process writes the list. If not, it has no persistence, and the list is that of a durable node in the same directory.
-    pub const fn is_own(&self) -> bool {
+    pub(crate) const fn is_own(&self) -> bool {
         self.handle.is_some()
     }
 
     /// The status of the RDB file `name` as it is now. `None` if it is unknown, or can't be read.
-    pub fn rdb_status(&self, name: &str) -> Option<FileStatus> {
+    pub(crate) fn rdb_status(&self, name: &str) -> Option<FileStatus> {
         self.status(name, Fingerprint::of_rdb(&self.dir.join(name)).ok()?)
     }
 
@@ -184,7 +184,7 @@ impl KnownFiles {
     }
 
     /// The append-only files and manifests in the directory, each with its status.
-    pub fn append_only_files(&self, names: &Names) -> Vec<(PathBuf, Option<FileStatus>)> {
+    pub(crate) fn append_only_files(&self, names: &Names) -> Vec<(PathBuf, Option<FileStatus>)> {
         let with_status = |(name, fingerprint): (String, Fingerprint)| {
             (self.dir.join(&name), self.status(&name, fingerprint))
         };
@@ -207,7 +207,7 @@ impl KnownFiles {
     ///
     /// # Errors
     /// The list can't be written.
-    pub fn record_present(
+    pub(crate) fn record_present(
         &mut self,
         names: &Names,
         status: impl Fn(Option<FileStatus>) -> FileStatus,
@@ -231,7 +231,7 @@ impl KnownFiles {
     ///
     /// # Errors
     /// The list can't be written or the file can't be renamed, and the old file is still in place. Or the directory can't be synced.
-    pub fn install(
+    pub(crate) fn install(
         &mut self,
         written: &Path,
         name: &str,

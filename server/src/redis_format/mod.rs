@@ -1,5 +1,7 @@
-//! Files that Redis writes, and what it sends its replicas: read piece by piece, without a network and without trust in a byte of them.
-//! And written, for the way back.
+//! The file formats of Redis: RDB files, append-only files and their manifest. Readers stream their input and trust none of it.
+//!
+//! `rdb`, `value` and `aof` read, and `convert` translates the value types of Redis 8 and Valkey 9. `write` and `from_snapshot` write an
+//! RDB file. `folder` finds the files of Redis in a directory, and `known` records which of them this node has written or imported.
 
 mod aof;
 mod convert;
@@ -13,12 +15,15 @@ mod version;
 mod write;
 
 pub use aof::next_command;
-pub use convert::convert_payload;
-pub use folder::{Files, FilesError, Names, written_at};
-pub use from_snapshot::Converter;
+pub(crate) use convert::convert_payload;
+pub(crate) use folder::written_at;
+pub use folder::{Files, FilesError, Names};
+pub(crate) use from_snapshot::Converter;
 pub use input::{Input, ReadError};
-pub use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};
-pub use rdb::{Entry, Item, RdbReader, Usage, head, is_from_save};
+pub(crate) use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};
+pub use rdb::{Entry, Item, RdbReader, Usage};
+pub(crate) use rdb::is_from_save;
 pub use value::Kind;
-pub(crate) use write::acl_line;
-pub use write::{FileKind, RdbWriter, Reads, write_state};
+
+pub(crate) use write::{FileKind, acl_line};
+pub use write::{RdbWriter, Reads, write_state};

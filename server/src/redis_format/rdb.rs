@@ -89,7 +89,7 @@ pub enum Item {
 }
 
 /// What a file says of itself at its beginning, by name.
-pub fn head<R: Read>(input: &mut Input<R>) -> BTreeMap<Vec<u8>, Vec<u8>> {
+pub(super) fn head<R: Read>(input: &mut Input<R>) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut facts = BTreeMap::new();
     let Ok(mut reader) = RdbReader::new(input) else { return facts };
     while let Ok(opcode::AUX) = reader.input.byte() {
@@ -100,7 +100,7 @@ pub fn head<R: Read>(input: &mut Input<R>) -> BTreeMap<Vec<u8>, Vec<u8>> {
 }
 
 /// Whether a node has written this file with SAVE, BGSAVE or a `save` rule.
-pub fn is_from_save(file: impl Read) -> bool {
+pub(crate) fn is_from_save(file: impl Read) -> bool {
     head(&mut Input::new(file, 0)).contains_key(SAVE_MARKER.as_bytes())
 }
 

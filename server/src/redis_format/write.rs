@@ -42,7 +42,7 @@ impl Reads {
 
 /// What an RDB file is written for, which decides what it holds beside keys, functions and the highest fencing token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FileKind {
+pub(crate) enum FileKind {
     /// The file `dbfilename`. Like Redis's it has no users and no settings, so loading it never brings back a revoked password.
     Save,
     /// A backup or an export, with the ACL users and shared settings. Redis ignores them, and `steadfast restore` reads them.
@@ -125,14 +125,14 @@ impl RdbWriter {
     }
 
     /// Something that is said of the state. Who does not know its name passes over it.
-    pub fn fact(&mut self, name: &str, value: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn fact(&mut self, name: &str, value: &[u8], out: &mut Vec<u8>) {
         self.put(&[opcode::AUX], out);
         self.string(name.as_bytes(), out);
         self.string(value, out);
     }
 
     /// A library of functions. They stand in front of all keys.
-    pub fn library(&mut self, text: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn library(&mut self, text: &[u8], out: &mut Vec<u8>) {
         self.put(&[opcode::FUNCTION], out);
         self.string(text, out);
     }

@@ -101,7 +101,7 @@ impl Decoder {
     }
 
     /// How many bytes beyond `filled` the command under way is known to need.
-    pub fn wanted_bytes(&self, filled: usize) -> usize {
+    pub(crate) fn wanted_bytes(&self, filled: usize) -> usize {
         self.resume.map_or(0, |_| self.wanted.saturating_sub(filled))
     }
 

@@ -97,7 +97,7 @@ impl Credentials {
     ///
     /// # Errors
     /// As `new`.
-    pub fn read(&self, settings: &TlsSettings) -> Result<Box<dyn FnOnce()>, TlsError> {
+    pub(crate) fn read(&self, settings: &TlsSettings) -> Result<Box<dyn FnOnce()>, TlsError> {
         let (held, new) = (Arc::clone(&self.held), Held::read(settings)?);
         Ok(Box::new(move || *lock(&held) = new))
     }
