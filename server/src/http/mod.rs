@@ -219,7 +219,7 @@ impl Port {
         };
         match outcome {
             Ok(text) => said(StatusCode::OK, text),
-            Err(why) => said(StatusCode::SERVICE_UNAVAILABLE, &why),
+            Err(why) => said(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()),
         }
     }
 
@@ -244,26 +244,47 @@ impl Port {
     }
 
     /// Whether the process does its work. One that still reads its data does, however long that takes: to end it would not help.
-    async fn health(&self) -> Result<&'static str, String> {
+    async fn health(&self) -> Result<&'static str, NotReady> {
         if !self.has_begun() {
             return Ok("ok: starting");
         }
-        self.hear().await.map(|_| "ok").ok_or_else(busy)
+        self.hear().await.map(|_| "ok").ok_or(NotReady::Busy)
     }
 
-    async fn readiness(&self) -> Result<&'static str, String> {
+    async fn readiness(&self) -> Result<&'static str, NotReady> {
         if !self.has_begun() {
-            return Err("this node is reading its data directory".to_owned());
+            return Err(NotReady::Starting);
         }
-        self.hear().await.ok_or_else(busy)?.ready.map(|()| "ok")
+        self.hear().await.ok_or(NotReady::Busy)?.ready.map(|()| "ok")
     }
 }
 
-fn busy() -> String {
-    format!(
-        "the event loop has not answered for {} s: a long command or script runs, or the node hangs",
-        PATIENCE.as_secs()
-    )
+/// Why a health or readiness check fails.
+#[derive(Debug, thiserror::Error)]
+enum NotReady {
+    #[error("this node is reading its data directory")]
+    Starting,
+    #[error("the event loop has not answered for {} s: a long command or script runs, or the node hangs", PATIENCE.as_secs())]
+    Busy,
+    #[error("this node is shutting down")]
+    ShuttingDown,
+    #[error("the state of this node has diverged from the cluster's and is being replaced")]
+    Diverged,
+    #[error(
+        "the state of this node differs from another voter's, and more voters must report to decide which is right"
+    )]
+    Disputed,
+    /// The Raft driver says what it waits for.
+    #[error("{0}")]
+    Waiting(String),
+    #[error(
+        "nobody leads: no majority of the nodes can be reached, or they are about to elect one"
+    )]
+    NoLeader,
+    #[error("this node is reading its data, or joining its cluster")]
+    Joining,
+    #[error("this node is far behind, and takes on the state of another one")]
+    Restoring,
 }
 
 /// The format that a request asks for.

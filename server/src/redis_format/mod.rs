@@ -21,8 +21,8 @@ pub use folder::{Files, FilesError, Names};
 pub(crate) use from_snapshot::Converter;
 pub use input::{Input, ReadError};
 pub(crate) use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};
-pub use rdb::{Entry, Item, RdbReader, Usage};
 pub(crate) use rdb::is_from_save;
+pub use rdb::{Entry, Item, RdbReader, Usage};
 pub use value::Kind;
 
 pub(crate) use write::{FileKind, acl_line};

@@ -15,6 +15,7 @@ use steadfast_replication::ports::Clock;
 use steadfast_replication::types::StateHealth;
 use tokio::sync::{mpsc, oneshot};
 
+use super::NotReady;
 use crate::event_loop::{SharedShell, Shell};
 use crate::info;
 
@@ -28,7 +29,7 @@ pub(super) struct Report {
     /// All of INFO.
     pub(super) info: String,
     /// Whether clients' commands are taken now, or why not.
-    pub(super) ready: Result<(), String>,
+    pub(super) ready: Result<(), NotReady>,
     /// When the node began, in wall-clock milliseconds.
     started_ms: u64,
     applied_index: u64,
@@ -74,24 +75,22 @@ impl<C: Clock> Shell<C> {
     }
 
     /// Whether a client that comes now is served, reads and writes.
-    fn is_ready(&self) -> Result<(), String> {
+    fn is_ready(&self) -> Result<(), NotReady> {
         let waiting = self.status.waiting();
         if self.closing {
-            Err("this node is shutting down".to_owned())
+            Err(NotReady::ShuttingDown)
         } else if self.state_health == StateHealth::Diverged {
-            Err("the state of this node has diverged from the cluster's and is being replaced"
-                .to_owned())
+            Err(NotReady::Diverged)
         } else if self.state_health == StateHealth::Disputed {
-            Err("the state of this node differs from another voter's, and more voters must report to decide which is right".to_owned())
+            Err(NotReady::Disputed)
         } else if !self.serving && !waiting.is_empty() {
-            Err(waiting)
+            Err(NotReady::Waiting(waiting))
         } else if self.status.leader_id() == 0 {
-            Err("nobody leads: no majority of the nodes can be reached, or they are about to elect one"
-                .to_owned())
+            Err(NotReady::NoLeader)
         } else if !self.knows_users() {
-            Err("this node is reading its data, or joining its cluster".to_owned())
+            Err(NotReady::Joining)
         } else if self.restore.is_some() {
-            Err("this node is far behind, and takes on the state of another one".to_owned())
+            Err(NotReady::Restoring)
         } else {
             Ok(())
         }
