@@ -168,14 +168,14 @@ impl<R: BufRead> Parser<R> {
         self.charge(ELEMENT_BYTES)?;
         let line = self.line()?;
         let (mark, rest) = line.split_first().ok_or_else(|| broken("an empty line"))?;
-        let text = rest.to_vec();
-        self.charge(text.len())?;
+        let text = || rest.to_vec();
+        self.charge(rest.len())?;
         Ok(match mark {
-            b'+' => Frame::Status(text),
-            b'-' => Frame::Error(text),
+            b'+' => Frame::Status(text()),
+            b'-' => Frame::Error(text()),
             b':' => Frame::Int(number(rest)?),
-            b',' => Frame::Double(text),
-            b'(' => Frame::BigNumber(text),
+            b',' => Frame::Double(text()),
+            b'(' => Frame::BigNumber(text()),
             b'_' => Frame::Nil,
             b'#' => match rest {
                 b"t" => Frame::Bool(true),
