@@ -1,7 +1,8 @@
 //! Stamps: the leader-made time and seed that an entry carries. The core has no other clock and no other
 //! source of randomness. Stamp times never run backwards along the log.
 
-use crate::types::value::NEVER;
+/// The log time that stands for "no deadline".
+pub(crate) const NEVER: u64 = u64::MAX;
 
 /// An instant of *log time* in milliseconds (see ARCHITECTURE.md). It is Unix time only while the [`WallOffset`] is 0, so
 /// convert it before a client or a file sees it.

@@ -9,8 +9,9 @@ use super::slot::{Removal, SlotMut};
 use super::{Database, Keyspace, Place};
 use crate::base::cost::Work;
 use crate::base::key_hash::{SLOTS, hash_of, slot_of};
+use crate::base::stamp::NEVER;
 use crate::types::digest::{chunk_terms, facts_term, rehashed_range};
-use crate::types::value::{Item, ItemRef, NEVER, Record, RecordRef, Value};
+use crate::types::value::{Item, ItemRef, Record, RecordRef, Value};
 
 /// The range of all bytes of a value.
 const WHOLE: (usize, usize) = (0, usize::MAX);

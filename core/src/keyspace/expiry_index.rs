@@ -4,8 +4,9 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
+use crate::base::stamp::NEVER;
 use crate::types::Timed;
-use crate::types::value::{ItemRef, NEVER};
+use crate::types::value::ItemRef;
 
 /// A deadline, and where its key is. The hash finds the key in its slot without a copy of it here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -147,7 +147,8 @@ mod tests {
 
     use super::*;
     use crate::base::rng::Rng;
-    use crate::types::value::{NEVER, Record, Value};
+    use crate::base::stamp::NEVER;
+    use crate::types::value::{Record, Value};
 
     const HASH_KEY: [u64; 2] = [5, 6];
 

@@ -15,14 +15,14 @@ use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
-use crate::base::stamp::UnixMillis;
+use crate::base::stamp::{NEVER, UnixMillis};
 use crate::commands::{lookup, resolve};
 use crate::entry::aliases::Renamed;
 use crate::entry::{By, Unblock};
 use crate::spec::Awaits;
 use crate::state::waiters::{Source, Waiter};
 use crate::txn::{Blocking, Handler, Surroundings, View, Wait};
-use crate::types::value::{NEVER, TypeName};
+use crate::types::value::TypeName;
 
 const UNBLOCKED: ReplyError = ReplyError::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 

@@ -28,8 +28,8 @@ use read::Reader;
 
 use crate::base::budget::Budget;
 use crate::base::error::ReplyError;
-use crate::base::stamp::{Now, WallOffset};
-use crate::types::value::{NEVER, Value};
+use crate::base::stamp::{NEVER, Now, WallOffset};
+use crate::types::value::Value;
 use crate::types::{Entry, Id};
 
 /// The version that is written; of hashes whose fields have deadlines, which Redis 7.0 does not know.

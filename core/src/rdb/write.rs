@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use super::stream::put_stream;
 use super::{kind, listpack};
 use crate::base::number::{parse_int, print_double};
-use crate::base::stamp::{Now, UnixMillis};
-use crate::types::value::{NEVER, Value};
+use crate::base::stamp::{NEVER, Now, UnixMillis};
+use crate::types::value::Value;
 use crate::types::{Hash, HashForm, HashRef, List, Set, SetRef, Zset};
 
 /// Bytes of a node of a list, if it has more than one element: `list-max-listpack-size -2`.

@@ -11,7 +11,7 @@ use super::{MAGIC, SnapshotError, VERSION};
 use crate::acl::Users;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::key_hash::SLOTS;
-use crate::base::stamp::{Stamp, UnixMillis, WallOffset};
+use crate::base::stamp::{NEVER, Stamp, UnixMillis, WallOffset};
 use crate::base::xxh3::xxh3_64;
 use crate::commands::TABLE;
 use crate::entry::SEMANTICS_LEVEL;
@@ -26,7 +26,7 @@ use crate::state::gateways::{Dropped, Gateway, GatewayState};
 use crate::state::pubsub::{Kind, Subscriber};
 use crate::state::waiters::{Source, Waiter};
 use crate::types::collection::Layout;
-use crate::types::value::{Item, NEVER, Record, TtlClass, TypeName, Value, tag};
+use crate::types::value::{Item, Record, TtlClass, TypeName, Value, tag};
 
 /// A section's body as it is read.
 struct Body<'a>(&'a [u8]);

@@ -14,10 +14,11 @@ use crate::keyspace::Database;
 use crate::keyspace::cow::{Frozen, Written};
 use crate::state::{Replicated, State};
 
+use crate::base::stamp::NEVER;
 use crate::state::pubsub::Piece;
 use crate::state::scrub::Decay;
 use crate::types::digest::deletion_term;
-use crate::types::value::{Content, Item, ItemRef, NEVER, TtlClass};
+use crate::types::value::{Content, Item, ItemRef, TtlClass};
 use crate::types::value_reader::{Reached, read_piece};
 
 /// Slots without a key that cost as much as a byte written.

@@ -7,11 +7,12 @@ use alloc::vec::Vec;
 use super::State;
 use super::local::lazy_free;
 use super::undo::{Kept, Undo};
+use crate::base::stamp::NEVER;
 use crate::keyspace::Place;
 use crate::keyspace::slot::Removal;
 use crate::keyspace::slot_groups::KEYS_PER_DATABASE;
 use crate::types::value::{
-    INLINE_STRING_MAX, Inline, NEVER, Record, RecordRef, TtlClass, Value, ValueRef,
+    INLINE_STRING_MAX, Inline, Record, RecordRef, TtlClass, Value, ValueRef,
 };
 
 impl State {

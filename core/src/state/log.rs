@@ -4,8 +4,7 @@
 use super::State;
 use super::gateways::Gateways;
 use super::waiters::Waiters;
-use crate::base::stamp::{Stamp, UnixMillis};
-use crate::types::value::NEVER;
+use crate::base::stamp::{NEVER, Stamp, UnixMillis};
 
 /// Revisions count from this time on, the beginning of 2025.
 const REVISION_EPOCH_MS: u64 = 1_735_689_600_000;

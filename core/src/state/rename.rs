@@ -86,7 +86,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::value::NEVER;
+    use crate::base::stamp::NEVER;
     use crate::types::{End, List};
 
     /// A script that takes over a queue and works through it keeps what the queue was, once, and gets it back if it is undone.

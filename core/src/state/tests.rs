@@ -10,10 +10,10 @@ use std::panic::catch_unwind;
 use super::State;
 use super::scrub::{Decay, Scrub};
 use crate::base::rng::Rng;
-use crate::base::stamp::Stamp;
+use crate::base::stamp::{NEVER, Stamp};
 use crate::keyspace::Place;
 use crate::snapshot::{Encoding, Restoring, encode};
-use crate::types::value::{NEVER, Value};
+use crate::types::value::Value;
 use crate::types::{End, Hash, HashForm, Id, List, Set, Stream, Zset};
 
 const KEYS: u64 = 12;

@@ -5,9 +5,9 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use crate::base::stamp::NEVER;
 use crate::base::xxh3::xxh3_128;
 use crate::spec::Awaits;
-use crate::types::value::NEVER;
 
 /// Estimated bytes of a waiter, of each of its arguments, and of each of its keys in the indexes, beside their lengths.
 const WAITER_BYTES: usize = 512;

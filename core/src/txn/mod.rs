@@ -37,7 +37,7 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::cost::Work;
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::SLOTS;
-use crate::base::stamp::{Now, UnixMillis, WallOffset};
+use crate::base::stamp::{NEVER, Now, UnixMillis, WallOffset};
 use crate::entry::By;
 use crate::keyspace::Place;
 use crate::script::ScriptEngine;
@@ -47,7 +47,7 @@ use crate::state::notify::Class;
 use crate::state::pubsub::{Kind, Subscriber};
 use crate::state::settings::Settings;
 use crate::types::collection::Collection;
-use crate::types::value::{CollectionRef, ItemRef, NEVER, TypeName, Value, ValueRef};
+use crate::types::value::{CollectionRef, ItemRef, TypeName, Value, ValueRef};
 
 /// What it costs to look at a key in terms of entries: it stands elsewhere than its place.
 const KEY_VISITS: usize = 2;

@@ -10,9 +10,10 @@ use super::btree::{Iter, Tree};
 use super::hash_ttl::{Lasting, Timed};
 use super::packed::{Entries, Packed};
 use super::sorted::{Sorted, beginning_of, word_and_rest};
-use super::value::{Content, NEVER, tag};
+use super::value::{Content, tag};
 use super::{FIELDS_MAX, is_small_word};
 use crate::base::canary::{Canary, is_planted};
+use crate::base::stamp::NEVER;
 
 /// See the file's head.
 #[derive(Clone, Debug)]

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use super::btree::free_queue::Grave;
 use super::btree::{Iter, Tree, Visit};
 use super::sorted::{Sorted, beginning_of, beginning_with_room, word_and_rest};
-use super::value::NEVER;
 use super::{FIELDS_MAX, is_small_word};
+use crate::base::stamp::NEVER;
 
 /// See the file's head.
 #[derive(Clone, Debug, Default)]

@@ -12,9 +12,8 @@ use super::{
     Timed, Tree, Zset, ZsetRef,
 };
 use crate::base::number::parse_int;
+use crate::base::stamp::NEVER;
 
-/// Stands for "no deadline" in [`Record::expires_at`].
-pub(crate) const NEVER: u64 = u64::MAX;
 /// Largest string, as in Redis (`proto-max-bulk-len`).
 pub(crate) const STRING_BYTES_MAX: usize = 512 << 20;
 /// Strings up to this length need no allocation.

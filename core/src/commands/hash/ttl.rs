@@ -7,14 +7,13 @@ use crate::base::budget::ELEMENT_BYTES;
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
-use crate::base::stamp::UnixMillis;
+use crate::base::stamp::{NEVER, UnixMillis};
 use crate::commands::options::expiry::{ExpiryOption, deadline_or_past, invalid};
 use crate::commands::options::reply_limit::refuse_repetition;
 use crate::spec::args::Args;
 use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
 use crate::txn::{Handler, Txn, View};
 use crate::types::Hash;
-use crate::types::value::NEVER;
 
 /// The latest deadline that Redis gives a field, in milliseconds.
 pub const FIELD_DEADLINE_MAX: u64 = (1 << 46) - 1;

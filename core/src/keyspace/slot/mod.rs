@@ -561,7 +561,8 @@ mod tests {
     use super::*;
     use crate::base::rng::Rng;
 
-    use crate::types::value::{NEVER, TtlClass, tag};
+    use crate::base::stamp::NEVER;
+    use crate::types::value::{TtlClass, tag};
     use crate::types::{Hash, List, Zset};
 
     const HASH_KEY: [u64; 2] = [3, 4];

@@ -12,7 +12,8 @@ use alloc::vec::Vec;
 
 use super::{Held, UNREADABLE};
 
-use crate::types::value::{Inline, NEVER, Record, TtlClass};
+use crate::base::stamp::NEVER;
+use crate::types::value::{Inline, Record, TtlClass};
 use crate::types::{length_and_rest, put_length};
 
 /// Bytes of an item's flags and numbers.

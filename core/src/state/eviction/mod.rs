@@ -23,7 +23,8 @@ use crate::base::rng::Rng;
 use crate::keyspace::Place;
 use crate::keyspace::locks::{self, LockLike};
 
-use crate::types::value::{KEY_OVERHEAD_BYTES, NEVER};
+use crate::base::stamp::NEVER;
+use crate::types::value::KEY_OVERHEAD_BYTES;
 
 /// Under a policy that evicts, commands are let in while it makes room: so much above the limit, as a part of it, and within these bytes.
 const SLACK_PART: u64 = 16;
