@@ -41,8 +41,8 @@ pub enum RunError {
     #[error(transparent)]
     Open(OpenError),
     /// The running node had to stop.
-    #[error("{0}")]
-    Fatal(String),
+    #[error(transparent)]
+    Fatal(Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// A connection from another machine.
@@ -319,7 +319,7 @@ pub(crate) const fn shutting_down() -> ReplyError {
 }
 
 /// The node has ended, and how: what those are told whose commands it will not take on any more.
-pub(crate) const fn ended(end: &Result<(), String>) -> ReplyError {
+pub(crate) const fn ended<E>(end: &Result<(), E>) -> ReplyError {
     match end {
         Ok(()) => shutting_down(),
         Err(_) => ReplyError::fixed(
@@ -409,7 +409,7 @@ mod tests {
     /// A node that ends says why, and blames no quorum.
     #[test]
     fn the_end_has_its_cause() {
-        assert_eq!(ended(&Ok(())), shutting_down());
+        assert_eq!(ended::<()>(&Ok(())), shutting_down());
         let failed = ended(&Err("the disk failed".to_owned()));
         assert!(failed != shutting_down() && failed != no_quorum());
     }

@@ -3,8 +3,11 @@
 
 pub mod commands;
 pub mod config;
-pub mod errors;
-pub mod event_loop;
+pub mod env;
+mod errors;
+mod event_loop;
+mod frontend;
+
 pub mod http;
 pub mod import;
 pub mod os;
@@ -18,5 +21,6 @@ pub mod run;
 mod banner;
 mod client;
 mod info;
+mod lifecycle;
 mod stats;
 mod tracking;

@@ -3,9 +3,7 @@
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 
-use super::{Line, Place};
 use crate::errors;
-use crate::resp::Protocol;
 
 /// An EXEC with commands that this node answers itself. They run only once the state machine has said that the transaction
 /// ran: a watched key that changed, or a refusal, must leave the connection and the node as they were.
@@ -74,19 +72,6 @@ impl ExecPlan {
                 replies.extend(last);
                 Reply::Array(replies)
             }
-        }
-    }
-}
-
-impl Line {
-    /// Sets the protocol of the reply to the EXEC that is running, because a HELLO in the transaction may have changed it. That EXEC is the
-    /// client's last request: it stalls the connection.
-    pub(crate) fn answer_exec_in(&mut self, new: Protocol) {
-        let last = self.places.iter_mut().rfind(|place| matches!(place, Place::Batched { .. }));
-        if let Some(Place::Batched { protocol, .. }) = last
-            && *protocol != Protocol::Silent
-        {
-            *protocol = new;
         }
     }
 }

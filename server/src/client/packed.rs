@@ -58,9 +58,9 @@ impl PackedCommands {
         })
     }
 
-    /// The arguments of the first command.
+    /// The arguments of the first command of a list that is not empty.
     pub fn first(&self) -> Vec<&[u8]> {
-        self.commands().next().unwrap_or_default()
+        self.commands().next().expect("the list was made of a command")
     }
 }
 

@@ -13,11 +13,11 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Watched;
 use steadfast_core::state::pubsub::Counts;
 
+use super::login::{Credential, PastLogin};
 use super::packed::PackedCommands;
+use super::sentinel_events::Events;
 use super::tracking_mode::{Choice, Mode};
 use crate::errors;
-use crate::event_loop::auth::{Credential, PastLogin};
-use crate::replica::pubsub::Events;
 use crate::resp::Protocol;
 
 /// What a word takes besides its bytes.
@@ -125,13 +125,13 @@ pub struct Usage {
     pub held: usize,
     /// How long it has neither said nor been told anything.
     pub idle: Duration,
-    /// Whether `CLIENT PAUSE` holds back its next command.
-    pub is_paused: bool,
+    /// Whether its command is blocked, or held back by `CLIENT PAUSE`.
+    pub is_blocked: bool,
 }
 
 /// What all connections of a node come to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Connections {
+pub(crate) struct Connections {
     /// Those with subscriptions.
     pub subscribers: usize,
     /// Those that watch keys, and how many keys.
@@ -148,7 +148,7 @@ pub struct Connections {
 
 impl Connections {
     /// One more.
-    pub fn add(&mut self, session: &Session, subscriptions: Counts, usage: Usage) {
+    pub(crate) fn add(&mut self, session: &Session, subscriptions: Counts, usage: Usage) {
         self.subscribers += usize::from(!subscriptions.is_empty());
         self.watching += usize::from(!session.watched.is_empty());
         self.watched_keys += session.watched.len();
@@ -158,7 +158,7 @@ impl Connections {
     }
 }
 
-/// See the file's head.
+/// The settings and the transaction state of one connection.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools)] // each is a fact of its own
 pub struct Session {
@@ -198,8 +198,7 @@ pub struct Session {
     pub exec_name: [u8; 4],
     /// Preconditions of the next EXEC.
     pub watched: WatchedKeys,
-    /// A command of it waits for a key.
-    pub blocked: bool,
+
     /// A WATCH could not be carried out: the next EXEC refuses.
     pub watch_refused: bool,
     /// MONITOR.
@@ -288,7 +287,7 @@ impl Session {
             multi: None,
             exec_name: *b"EXEC",
             watched: WatchedKeys::default(),
-            blocked: false,
+
             watch_refused: false,
             monitors: false,
             monitor_login: None,
@@ -432,7 +431,7 @@ impl Session {
         self.credential = Credential::anonymous(now);
     }
 
-    fn flags(&self, subscribed: bool, is_paused: bool) -> String {
+    fn flags(&self, subscribed: bool, is_blocked: bool) -> String {
         let by_file = matches!(self.ends.client, Address::File(_));
         let tracks = |what: fn(&Mode) -> bool| self.tracking.as_deref().is_some_and(what);
         let all = [
@@ -440,7 +439,7 @@ impl Session {
             (self.monitors, 'O'),
             (subscribed, 'P'),
             (self.multi.is_some(), 'x'),
-            (self.blocked || is_paused, 'b'),
+            (is_blocked, 'b'),
             (tracks(|_| true), 't'),
             (tracks(|mode| mode.is_broken), 'R'),
             (tracks(|mode| mode.broadcast), 'B'),
@@ -478,7 +477,7 @@ impl Session {
             text(&self.name),
             now_ms.saturating_sub(self.created_ms) / 1000,
             usage.idle.as_secs(),
-            self.flags(!subscriptions.is_empty(), usage.is_paused),
+            self.flags(!subscriptions.is_empty(), usage.is_blocked),
             self.db,
             subscriptions.channels,
             subscriptions.patterns,

@@ -13,7 +13,7 @@ use steadfast_core::spec::{
 
 use super::LocalHandler::{self, Logged, Plain};
 use super::help::help;
-use super::{LocalOutcome, NodeFacts, command, find};
+use super::{Context, LocalOutcome, command, find};
 use crate::client::session::Session;
 use crate::config::{Config, users};
 use crate::os::fill_entropy;
@@ -162,7 +162,7 @@ fn too_many_words(name: &str) -> ReplyError {
     ))
 }
 
-fn cat(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn cat(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let names: Result<Vec<String>> = match argv {
         [_, _] => Ok(Categories::all().names().map(str::to_owned).collect()),
         [_, _, category] => {
@@ -177,7 +177,7 @@ fn cat(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
 }
 
 fn deluser(_: &Config, argv: &[&[u8]]) -> Result<Words> {
-    let names = argv.get(2..).unwrap_or_default();
+    let names = &argv[2..];
     if names.contains(&DEFAULT) {
         return Err(ReplyError::fixed("ERR The 'default' user cannot be removed"));
     }
@@ -185,13 +185,12 @@ fn deluser(_: &Config, argv: &[&[u8]]) -> Result<Words> {
     Ok(words.map(<[u8]>::to_vec).collect())
 }
 
-fn dryrun(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let (name, words) =
-        (argv.get(2).copied().unwrap_or_default(), argv.get(3..).unwrap_or_default());
+fn dryrun(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let (name, words) = (argv[2], &argv[3..]);
     let Some(user) = node.machine().users().get(name) else {
         return Err(ReplyError::made([b"ERR User '", name, b"' not found"].concat())).into();
     };
-    let called = words.first().copied().unwrap_or_default();
+    let called = words[0];
     let real = node.config().real_name(called);
     let real = real.as_deref().unwrap_or(called);
     let words: Vec<&[u8]> = std::iter::once(real).chain(words.iter().skip(1).copied()).collect();
@@ -210,7 +209,7 @@ fn dryrun(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOut
     })
 }
 
-fn genpass(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn genpass(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let bits = match argv {
         [_, _] => Ok(PASSWORD_BITS),
         [_, _, bits] => parse_int(bits).ok_or(ReplyError::NOT_AN_INTEGER),
@@ -235,8 +234,8 @@ fn genpass(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutco
     password.into()
 }
 
-fn getuser(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let name = argv.get(2).copied().unwrap_or_default();
+fn getuser(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let name = argv[2];
     let user = node.machine().users().get(name);
     LocalOutcome::Reply(user.map_or(Reply::Nil, |user| described(user)))
 }
@@ -259,11 +258,11 @@ fn described(user: &User) -> Reply<'static> {
 }
 
 /// All users as lines of a file.
-fn lines(node: &dyn NodeFacts) -> Vec<Vec<u8>> {
+fn lines(node: &Context<'_>) -> Vec<Vec<u8>> {
     node.machine().users().iter().map(|(name, user)| acl_line(name, &user.rules())).collect()
 }
 
-fn list(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn list(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Array(lines(node).into_iter().map(Reply::bulk_owned).collect()))
 }
 
@@ -277,11 +276,11 @@ fn load(config: &Config, _: &[&[u8]]) -> Result<Words> {
         .collect())
 }
 
-fn log(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn log(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let count = match argv {
         [_, _] => ENTRIES,
         [_, _, word] if word.eq_ignore_ascii_case(b"RESET") => {
-            node.acl_log().clear();
+            node.front.stats.acl_log.clear();
             return LocalOutcome::Reply(Reply::Ok);
         }
         [_, _, word] => match parse_int(word) {
@@ -290,11 +289,11 @@ fn log(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcom
         },
         _ => return Err(too_many_words("log")).into(),
     };
-    let now = Now { time: node.log_time(), ..node.machine().last_stamp().now() };
-    LocalOutcome::Reply(node.acl_log().show(count as usize, now))
+    let now = Now { time: node.view().log_time(), ..node.machine().last_stamp().now() };
+    LocalOutcome::Reply(node.front.stats.acl_log.show(count as usize, now))
 }
 
-fn save(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn save(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let Some(path) = node.config().acl_path() else { return Err(NO_FILE).into() };
     let written = users::write(&path, &lines(node)).map(|()| Reply::Ok).map_err(|error| {
         tracing::warn!("ACL SAVE could not write {}: {error}", path.display());
@@ -316,9 +315,9 @@ fn setuser(config: &Config, argv: &[&[u8]]) -> Result<Words> {
         let text = "ERR the ACL rules are too long: all users together may take 16 MiB. Nothing was changed";
         return Err(ReplyError::fixed(text));
     }
-    let rules = argv.get(3..).unwrap_or_default();
+    let rules = &argv[3..];
     let rules = users::joined(rules).map_err(|at| {
-        let start = rules.get(at).copied().unwrap_or_default();
+        let start = rules[at];
         let text = b"ERR Unmatched parenthesis in acl selector starting at '";
         ReplyError::made([&text[..], start, b"'."].concat())
     })?;
@@ -333,11 +332,11 @@ fn setuser(config: &Config, argv: &[&[u8]]) -> Result<Words> {
     Ok(head.into_iter().chain(rules.into_iter().map(hashed)).collect())
 }
 
-fn names(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn names(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let names = node.machine().users().iter().map(|(name, _)| Reply::bulk_owned(name));
     LocalOutcome::Reply(Reply::Array(names.collect()))
 }
 
-fn whoami(session: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn whoami(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::bulk_owned(session.user.as_deref().unwrap_or(DEFAULT)))
 }

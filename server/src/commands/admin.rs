@@ -9,9 +9,9 @@ use steadfast_core::spec::{
 };
 
 use super::LocalHandler::{self, Plain};
-use super::config::asked;
+use super::config::{config_change, configure, listen_refusal};
 use super::help::help;
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::config::Config;
 use crate::config::users::UNKNOWN_PASSWORD;
@@ -128,27 +128,30 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
 };
 
 /// The log is cut short behind each snapshot: what makes it short is one. One that is under way is of an earlier state.
-fn bgrewriteaof(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let how = if node.is_saving() { "scheduled" } else { "started" };
-    node.save();
+fn bgrewriteaof(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let how = if node.replica.is_saving() { "scheduled" } else { "started" };
+    node.replica.request_snapshot();
     let text = format!("Background append only file rewriting {how}");
     LocalOutcome::Reply(Reply::Status(text.into_bytes().into()))
 }
 
 /// <https://redis.io/docs/latest/commands/bgsave/>. Nothing that was acknowledged depends on it: the log holds that.
-fn bgsave(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    match argv.get(1..).unwrap_or_default() {
+fn bgsave(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    match &argv[1..] {
         [] => {}
         // Redis needs SCHEDULE while it rewrites its append-only file. A save always waits for a snapshot in progress.
         [word] if word.eq_ignore_ascii_case(b"SCHEDULE") => {}
         _ => return Err(ReplyError::SYNTAX).into(),
     }
-    node.save_rdb().map(|()| Reply::status("Background saving started")).into()
+    node.rdb_saves
+        .request(node.replica, node.front)
+        .map(|_| Reply::status("Background saving started"))
+        .into()
 }
 
-fn config_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn config_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let shared = node.machine().settings();
-    let patterns = argv.get(2..).unwrap_or_default();
+    let patterns = &argv[2..];
     if let Err(error) = patterns.iter().try_for_each(|pattern| glob::check(pattern)) {
         return Err(error).into();
     }
@@ -165,12 +168,14 @@ fn config_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loca
     LocalOutcome::Reply(Reply::Map(found.into_iter().map(pair).collect()))
 }
 
-fn config_resetstat(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    node.reset_counters();
+fn config_resetstat(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    node.front.stats.reset(node.front.env.now());
+    node.replica.reset_statistics();
+    node.rdb_saves.reset_statistics();
     LocalOutcome::Reply(Reply::Ok)
 }
 
-fn config_rewrite(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn config_rewrite(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let written = node.config().rewrite(node.machine().settings(), node.machine().users());
     match written {
         Ok(true) => {
@@ -184,12 +189,12 @@ fn config_rewrite(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Loc
 }
 
 /// All settings of one call are changed, or none. Those that all nodes share have been by now, through the log.
-fn config_set(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let asked = asked(node.config(), argv);
+fn config_set(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let asked = config_change(node.config(), argv);
     let set = asked.and_then(|(changed, _)| {
-        node.configure(changed).map_err(|error| {
+        configure(node, changed).map_err(|error| {
             tracing::warn!("CONFIG SET: {error}");
-            error.reply(argv)
+            listen_refusal(&error, argv)
         })
     });
     set.map(|()| Reply::Ok).into()
@@ -204,18 +209,18 @@ fn fence_floor(_: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {
     Ok(vec![b"FENCEFLOOR".to_vec(), token.to_string().into_bytes()])
 }
 
-fn info(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let text = crate::info::sections(node, Some(session), argv.get(1..).unwrap_or_default());
+fn info(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let text = crate::info::sections(node.view(), Some(session), &argv[1..]);
     LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
 }
 
-fn lastsave(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Int(node.rdb_saves().last_save_seconds() as i64))
+fn lastsave(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    LocalOutcome::Reply(Reply::Int(node.rdb_saves.last_save_seconds() as i64))
 }
 
 /// SAVE and NOSAVE decide only about the RDB file: every acknowledged write is in the log.
-fn shutdown(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let words = argv.get(1..).unwrap_or_default();
+fn shutdown(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let words = &argv[1..];
     let has = |option: &str| words.iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()));
     let known = |word: &&[u8]| {
         let options = ["SAVE", "NOSAVE", "NOW", "FORCE"];
@@ -227,6 +232,8 @@ fn shutdown(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalO
     if !words.iter().all(known) || has("SAVE") && has("NOSAVE") {
         return Err(ReplyError::SYNTAX).into();
     }
-    node.shut_down((has("SAVE") || has("NOSAVE")).then(|| has("SAVE")));
+    node.rdb_saves.note_shutdown_option((has("SAVE") || has("NOSAVE")).then(|| has("SAVE")));
+    node.front.lifecycle.request_shutdown();
+    node.front.env.request_flush();
     LocalOutcome::Close(None) // clients take the closed connection for success
 }

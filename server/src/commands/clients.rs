@@ -9,7 +9,8 @@ use steadfast_core::state::pubsub::Counts;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
+use crate::client::PauseMode;
 use crate::client::session::{Session, Silence};
 use crate::replica::wait::timeout;
 
@@ -77,21 +78,30 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
 };
 
 /// The old form names one address, and may be one's own; the new one says how many there were.
-fn kill(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn kill(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let asked = match argv {
         [_, _, address] => {
             Ok(Wanted { address: Some(text(address)), spares_own: false, ..Wanted::default() })
         }
-        _ => wanted(node.machine().users(), argv.get(2..).unwrap_or_default()),
+        _ => wanted(node.machine().users(), &argv[2..]),
     };
     let wanted = match asked {
         Ok(wanted) => wanted,
         Err(error) => return Err(error).into(),
     };
-    let now_ms = node.wall_us() / 1000;
+    let now_ms = node.view().wall_us() / 1000;
     let fits = |other: &Session, counts| wanted.fits(other, counts, now_ms);
-    let is_own = !wanted.spares_own && fits(session, node.subscriptions_of(session));
-    let ended = node.end_clients(&fits) + usize::from(is_own);
+    let is_own = !wanted.spares_own
+        && fits(session, node.front.clients.subscriptions(node.machine(), session));
+    // The session of the caller is borrowed. Its connection closes after the reply.
+    let is_selected =
+        |other: &Session| fits(other, node.front.clients.subscriptions(node.machine(), other));
+    let others = node
+        .front
+        .clients
+        .iter()
+        .filter(|client| client.session.try_borrow().is_ok_and(|other| is_selected(&other)));
+    let ended = others.inspect(|client| client.disconnect()).count() + usize::from(is_own);
     let reply = match (argv.len(), ended) {
         (3, 0) => Reply::Error(ReplyError::fixed("ERR No such client")),
         (3, _) => Reply::Ok,
@@ -219,11 +229,11 @@ pub(super) fn client_type(name: &[u8]) -> Result<ClientType> {
     }
 }
 
-fn pause(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn pause(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let mode = argv.get(3).map(|word| word.to_ascii_uppercase());
-    let only_writes = match (mode.as_deref(), argv.len()) {
-        (None | Some(b"ALL"), 3 | 4) => false,
-        (Some(b"WRITE"), 4) => true,
+    let mode = match (mode.as_deref(), argv.len()) {
+        (None | Some(b"ALL"), 3 | 4) => PauseMode::All,
+        (Some(b"WRITE"), 4) => PauseMode::Writes,
         (_, 4) => {
             return Err(ReplyError::fixed("ERR CLIENT PAUSE mode must be WRITE or ALL")).into();
         }
@@ -236,14 +246,14 @@ fn pause(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutc
     let lasts = timeout(argv.get(2));
     lasts
         .map(|lasts| {
-            node.pause(lasts, only_writes);
+            node.front.clients.pause(mode, node.front.env.now(), lasts);
             Reply::Ok
         })
         .into()
 }
 
 /// Only ON is answered: the others begin with their own reply.
-fn reply(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn reply(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let word = argv.get(2).map(|word| word.to_ascii_uppercase());
     session.silence = match (word.as_deref(), session.silence) {
         (Some(b"ON"), _) => Silence::None,
@@ -254,7 +264,7 @@ fn reply(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalO
     LocalOutcome::Reply(Reply::Ok)
 }
 
-fn unpause(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    node.unpause();
+fn unpause(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    node.front.clients.unpause();
     LocalOutcome::Reply(Reply::Ok)
 }

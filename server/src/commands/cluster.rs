@@ -11,12 +11,12 @@ use steadfast_core::spec::{Arity, CommandSpec, Family, Flags, Group, Keys, categ
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::config::Config;
 use crate::info::topology::{self, KnownNode};
 
-type Run = fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome;
+type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
@@ -129,7 +129,7 @@ pub(crate) fn check_enabled(
     Err(ReplyError::fixed("ERR This instance has cluster support disabled"))
 }
 
-fn accepted(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn accepted(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Ok)
 }
 
@@ -144,13 +144,13 @@ fn integer(number: usize) -> Reply<'static> {
     Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-fn count_keys_in_slot(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn count_keys_in_slot(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     slot(argv, "ERR Invalid slot")
         .map(|slot| integer(node.machine().keys_of_slot(slot, 0).1))
         .into()
 }
 
-fn get_keys_in_slot(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn get_keys_in_slot(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let keys = slot(argv, "ERR Invalid slot or number of keys").and_then(|slot| {
         let count =
             argv.get(3).and_then(|word| parse_int(word)).ok_or(ReplyError::NOT_AN_INTEGER)?;
@@ -162,8 +162,8 @@ fn get_keys_in_slot(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -
     keys.into()
 }
 
-fn info(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let known = topology::nodes(node, session).len();
+fn info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let known = topology::nodes(node.view(), session).len();
     let state = if node.status().leader_id() == 0 { "fail" } else { "ok" };
     let term = node.status().term();
     LocalOutcome::Reply(Reply::bulk_owned(format!(
@@ -173,20 +173,20 @@ fn info(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOu
     )))
 }
 
-fn keyslot(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let key = argv.get(2).copied().unwrap_or_default();
+fn keyslot(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let key = argv[2];
     LocalOutcome::Reply(Reply::Int(i64::from(slot_of(key))))
 }
 
-fn myid(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let name = topology::cluster_name(node, node.node_id());
+fn myid(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let name = topology::cluster_name(node.view(), node.replica.node_id());
     LocalOutcome::Reply(Reply::bulk_owned(name))
 }
 
 /// Lines of `name host:port@bus-port flags master ping-sent pong-received epoch link-state slots`. There is no bus for clients to reach:
 /// the port is said twice.
-pub(super) fn nodes(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let (nodes, term) = (topology::nodes(node, session), node.status().term());
+pub(super) fn nodes(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let (nodes, term) = (topology::nodes(node.view(), session), node.status().term());
     let master = nodes.iter().find(|node| node.leads).map(|leader| leader.id);
     let mut lines = String::new();
     for known in &nodes {
@@ -194,8 +194,8 @@ pub(super) fn nodes(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]
         let role = if known.leads { "master" } else { "slave" };
         let down = if known.is_up { "" } else { ",fail?" };
         let link = if known.is_up { "connected" } else { "disconnected" };
-        let name = topology::cluster_name(node, known.id);
-        let of = master.filter(|_| !known.leads).map(|id| topology::cluster_name(node, id));
+        let name = topology::cluster_name(node.view(), known.id);
+        let of = master.filter(|_| !known.leads).map(|id| topology::cluster_name(node.view(), id));
         let of = of.unwrap_or_else(|| "-".to_owned());
         let slots = if known.leads { format!(" 0-{LAST_SLOT}") } else { String::new() };
         let (address, port) = (known.address(), known.port);
@@ -208,15 +208,15 @@ pub(super) fn nodes(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]
     LocalOutcome::Reply(Reply::bulk_owned(lines))
 }
 
-fn shards(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let text = |text: &str| Reply::bulk_owned(text);
     let offset = node.machine().applied_index();
-    let nodes = topology::nodes(node, session);
+    let nodes = topology::nodes(node.view(), session);
     let nodes = nodes.iter().map(|known| {
         let ports = [("port", known.plain_port), ("tls-port", known.tls_port)];
         let ports = ports.iter().filter(|(_, port)| *port > 0);
         let mut facts =
-            vec![(text("id"), Reply::bulk_owned(topology::cluster_name(node, known.id)))];
+            vec![(text("id"), Reply::bulk_owned(topology::cluster_name(node.view(), known.id)))];
         facts.extend(ports.map(|(name, port)| (text(name), Reply::Int(i64::from(*port)))));
         facts.extend([
             (text("ip"), text(&known.host)),
@@ -234,10 +234,10 @@ fn shards(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Local
 }
 
 /// A node to which there is no link is left out, unless it leads: clients would only run into it.
-fn slots(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let nodes = topology::nodes(node, session);
+fn slots(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let nodes = topology::nodes(node.view(), session);
     let node_of = |known: &KnownNode| {
-        let name = topology::cluster_name(node, known.id);
+        let name = topology::cluster_name(node.view(), known.id);
         Reply::Array(vec![
             Reply::bulk_owned(known.host.clone()),
             Reply::Int(i64::from(known.port)),

@@ -14,7 +14,7 @@ use steadfast_core::spec::{
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::key_specs::{flag_names, key_specs};
-use super::{LocalOutcome, NodeFacts, find};
+use super::{Context, LocalOutcome, find};
 use crate::client::session::Session;
 
 pub(super) const FAMILY: Family<LocalHandler> = Family {
@@ -192,7 +192,7 @@ fn all() -> Vec<Facts> {
 fn top_level(all: &[Facts]) -> Vec<String> {
     let mut names: Vec<String> = all
         .iter()
-        .map(|facts| facts.name.split('|').next().unwrap_or_default().to_owned())
+        .map(|facts| facts.name.split('|').next().expect("a split yields one part").to_owned())
         .collect();
     names.dedup();
     names.sort();
@@ -270,7 +270,7 @@ fn names(all: &[Facts], argv: &[&[u8]]) -> Vec<String> {
 }
 
 /// The words of a call about commands, whose names are put back where they have others here.
-fn real_words(node: &dyn NodeFacts, argv: &[&[u8]]) -> Vec<Vec<u8>> {
+fn real_words(node: &Context<'_>, argv: &[&[u8]]) -> Vec<Vec<u8>> {
     let real = |(at, word): (usize, &&[u8])| {
         let real = node.config().real_name(word).filter(|_| at >= 2);
         real.unwrap_or_else(|| word.to_vec())
@@ -279,7 +279,7 @@ fn real_words(node: &dyn NodeFacts, argv: &[&[u8]]) -> Vec<Vec<u8>> {
 }
 
 /// Commands of both tables, but for those that `rename-command` has taken away here. Others stand under their own names, as in Redis.
-fn all_here(node: &dyn NodeFacts) -> Vec<Facts> {
+fn all_here(node: &Context<'_>) -> Vec<Facts> {
     let gone: Vec<String> = Renamed(&node.config().renamed)
         .pairs()
         .filter(|(_, new)| new.is_empty())
@@ -290,18 +290,18 @@ fn all_here(node: &dyn NodeFacts) -> Vec<Facts> {
     all
 }
 
-fn command(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn command(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let all = all_here(node);
     let names = top_level(&all);
     let described = names.iter().filter_map(|name| described(&all, name));
     LocalOutcome::Reply(Reply::Array(described.map(|facts| entry(&all, &facts)).collect()))
 }
 
-fn command_count(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn command_count(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Int(top_level(&all_here(node)).len() as i64))
 }
 
-fn command_docs(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn command_docs(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let words = real_words(node, argv);
     let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     LocalOutcome::Reply(docs_in(&all_here(node), &argv))
@@ -347,7 +347,7 @@ fn docs_of<'a>(all: &[Facts], described: impl Iterator<Item = Cow<'a, Facts>>) -
     Reply::Map(docs)
 }
 
-fn command_getkeys(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn command_getkeys(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let words = real_call(node, argv);
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let key = |(at, _): (usize, KeyFlags)| words.get(at).map(|word| Reply::bulk_owned(*word));
@@ -357,7 +357,7 @@ fn command_getkeys(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) ->
 
 fn command_getkeysandflags(
     _: &mut Session,
-    node: &mut dyn NodeFacts,
+    node: &mut Context<'_>,
     argv: &[&[u8]],
 ) -> LocalOutcome {
     let words = real_call(node, argv);
@@ -369,7 +369,7 @@ fn command_getkeysandflags(
 }
 
 /// The call that COMMAND GETKEYS is asked about, by the command's own name.
-fn real_call(node: &dyn NodeFacts, argv: &[&[u8]]) -> Vec<Vec<u8>> {
+fn real_call(node: &Context<'_>, argv: &[&[u8]]) -> Vec<Vec<u8>> {
     let mut words: Vec<Vec<u8>> = argv.iter().skip(2).map(|word| word.to_vec()).collect();
     if let Some(called) = words.first_mut()
         && let Some(real) = node.config().real_name(called)
@@ -397,7 +397,7 @@ fn keys_in(words: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>, ReplyError> {
     }
 }
 
-fn command_info(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn command_info(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let words = real_words(node, argv);
     let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     LocalOutcome::Reply(info_in(&all_here(node), &argv))
@@ -408,7 +408,7 @@ fn info_in(all: &[Facts], argv: &[&[u8]]) -> Reply<'static> {
     Reply::Array(names(all, argv).iter().map(about).collect())
 }
 
-fn command_list(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn command_list(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let filter = match argv {
         [_, _] => Ok(Filter::None),
         [_, _, by, kind, value] if by.eq_ignore_ascii_case(b"FILTERBY") => filter(kind, value),

@@ -3,23 +3,18 @@
 //! it is looked at first, and this node's part follows once the log has applied the other. Where clients find this node is its own, and the
 //! others hear of it in the same way.
 
-use std::rc::Rc;
-
 use steadfast_core::acl::{Part, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry;
+
 use steadfast_core::spec::wrong_arity;
 use steadfast_core::state::settings::{self, Settings};
-use steadfast_replication::ports::Clock;
 
-use super::killed_user;
-use crate::client::{Client, ExecPlan, Place, Planned};
+use super::Context;
 use crate::config::users::UNKNOWN_PASSWORD;
 use crate::config::{Config, directives};
-use crate::event_loop::Shell;
-use crate::event_loop::listeners::ListenError;
-use crate::resp::Protocol;
+use crate::os::logging;
+use crate::ports::ListenError;
 
 /// The words of a command.
 type Words = Vec<Vec<u8>>;
@@ -28,7 +23,7 @@ type Words = Vec<Vec<u8>>;
 ///
 /// # Errors
 /// Redis's own texts, if anything of it can't be done.
-pub(crate) fn asked(
+pub(crate) fn config_change(
     config: &Config,
     argv: &[&[u8]],
 ) -> Result<(Config, Option<Words>), ReplyError> {
@@ -71,72 +66,44 @@ pub(crate) fn asked(
     Ok((config, shared))
 }
 
-impl<C: Clock> Shell<C> {
-    /// What a command of this node has to say in the log: CONFIG SET does, of settings that all nodes share, unless it is refused here, and
-    /// so does CLIENT KILL of a user in a cluster.
-    /// `config` is what those before it in a transaction will have made of this node's settings, if they change any.
-    ///
-    /// # Errors
-    /// It can't go there now.
-    pub(crate) fn shared_part(
-        &self,
-        config: &mut Option<Config>,
-        argv: &[&[u8]],
-    ) -> Result<Option<Words>, ReplyError> {
-        if let Some(user) = killed_user(self.machine.users(), argv).filter(|_| !self.is_alone()) {
-            self.check_state_health()?;
-            self.admit_write("CLIENT|KILL")?;
-            return Ok(Some(vec![b"CLIENT".to_vec(), b"KILL".to_vec(), user]));
-        }
-        let is_set = matches!(argv, [name, sub, ..]
-            if name.eq_ignore_ascii_case(b"CONFIG") && sub.eq_ignore_ascii_case(b"SET"));
-        let before = config.as_ref().unwrap_or(&self.config);
-        let set = if is_set { asked(before, argv).ok() } else { None };
-        let Some((after, shared)) = set else { return Ok(None) };
-        if shared.is_some() && self.listeners.check(before, &after).is_err() {
-            return Ok(None); // it is refused here
-        }
-        *config = Some(after);
-        let Some(words) = shared else { return Ok(None) };
-        self.check_state_health()?;
-        if !self.serving {
-            return Err(self.loading());
-        }
-        self.admit_write("CONFIG|SET")?;
-        Ok(Some(words))
-    }
-
-    /// Gives the client listeners the addresses and certificates of `after`.
-    ///
-    /// # Errors
-    /// They cannot be used, and the listeners stay as they were.
-    pub(crate) fn reconfigure_listeners(&mut self, after: &Config) -> Result<(), ListenError> {
-        let applied = self.listeners.apply(&self.config, after);
-        let (old, new) = (self.config.announced(), after.announced());
-        let in_log = self.machine.announced(self.origin.node).unwrap_or_default();
+/// Replaces the settings of this node.
+///
+/// # Errors
+/// The listeners cannot use the new certificates or addresses. No setting was changed.
+pub(super) fn configure(node: &mut Context<'_>, config: Config) -> Result<(), ListenError> {
+    if let Err(error) = node.listeners.apply(node.front.env.config(), &config) {
         // Another program may have taken the new port while the log was committing the new address.
-        if applied.is_err() && old != new && in_log == new {
+        let (old, new) = (node.config().announced(), config.announced());
+        if old != new && node.machine().announced(node.replica.node_id()).unwrap_or("") == new {
             let words = ["CONFIG", "SET", "announced", &old].map(|word| word.as_bytes().to_vec());
-            self.say_until(UnixMillis(u64::MAX), 0, &words);
+            node.replica.propose_internal_until(UnixMillis(u64::MAX), 0, &words);
         }
-        applied
+        return Err(error);
     }
+    if config.logs != node.config().logs {
+        logging::follow(&config.logs);
+    }
+    node.front.stats.activity.configure(&config.watching);
+    let before = node.front.env.replace_config(config);
+    node.replica.follow_config(&node.front.env, &before);
+    Ok(())
+}
 
-    /// CONFIG SET of settings that all nodes share, whose words for the log are `shared`.
-    pub(crate) fn set_shared(
-        &mut self,
-        client: &Rc<Client>,
-        protocol: Protocol,
-        argv: &[&[u8]],
-        shared: Words,
-    ) {
-        let own = argv.iter().map(|word| word.to_vec()).collect();
-        let exec = ExecPlan { calls: vec![Planned::Behind(own)], answers_last: true };
-        let (id, place) = (client.id, Place::Batched { protocol, exec: Some(Box::new(exec)) });
-        self.submit(client, place, |batch, latest| {
-            entry::push_transaction(batch, id, latest, &[], &[(0, shared)]);
-        });
-        client.line.borrow_mut().stalled = true; // what follows must see what it changes
+/// Redis's reply to the CONFIG SET in `argv`.
+pub(super) fn listen_refusal(error: &ListenError, argv: &[&[u8]]) -> ReplyError {
+    match error {
+        ListenError::Tls(_) => {
+            let mut names = argv.iter().skip(2).step_by(2).map(|it| it.to_ascii_lowercase());
+            let name = names.find(|name| name.starts_with(b"tls-")).unwrap_or_default();
+            let text = "Unable to update TLS configuration. Check server logs.";
+            settings::refusal(&String::from_utf8_lossy(&name), text)
+        }
+        ListenError::Bind { setting: "bind", .. } => {
+            settings::refusal("bind", "Failed to bind to specified addresses.")
+        }
+        ListenError::Bind { setting, .. } => {
+            settings::refusal(setting, "Unable to listen on this port. Check server logs.")
+        }
     }
 }
 
@@ -147,7 +114,7 @@ mod tests {
     fn ask(line: &str) -> Result<(usize, Option<String>), String> {
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        match asked(&Config::default(), &argv) {
+        match config_change(&Config::default(), &argv) {
             Ok((config, shared)) => Ok((config.maxclients, shared.map(|it| text(&it.join(&b' '))))),
             Err(error) => Err(text(error.text())),
         }

@@ -14,11 +14,11 @@ use steadfast_core::state::settings::DATABASES_MAX;
 
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, client_type};
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
 use crate::client::session::{Consistency, Session};
 use crate::config::Config;
-use crate::errors;
-use crate::event_loop::auth::Credential;
+
+use crate::client::login::Credential;
 use crate::resp::Protocol;
 
 type Result<T> = core::result::Result<T, ReplyError>;
@@ -192,7 +192,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
     ],
 };
 
-/// What AUTH and HELLO need of the node. They also run during a script, when [`NodeFacts`] are not available.
+/// What AUTH and HELLO need of the node. They also run during a script, when a [`Context`] is not available.
 pub(crate) trait Login {
     /// The node's settings.
     fn config(&self) -> &Config;
@@ -208,9 +208,9 @@ pub(crate) trait Login {
     fn note_wrong_password(&mut self, session: &Session, user: &[u8]);
 }
 
-impl Login for dyn NodeFacts + '_ {
+impl Login for Context<'_> {
     fn config(&self) -> &Config {
-        NodeFacts::config(self)
+        self.view().config()
     }
 
     fn users(&self) -> &Users {
@@ -218,30 +218,37 @@ impl Login for dyn NodeFacts + '_ {
     }
 
     fn log_time(&self) -> UnixMillis {
-        NodeFacts::log_time(self)
+        self.view().log_time()
     }
 
     fn check_serving(&self) -> Result<()> {
-        if self.is_serving() { Ok(()) } else { Err(errors::loading(&self.status().waiting())) }
+        self.view().check_serving()
     }
 
     fn is_replica(&self) -> bool {
-        crate::info::topology::is_replica(NodeFacts::config(self), self.status(), self.node_id())
+        self.view().is_replica()
     }
 
     fn note_wrong_password(&mut self, session: &Session, user: &[u8]) {
-        NodeFacts::note_wrong_password(self, session, user);
+        let (client, now) = (self.describe_client(session), self.view().log_time().0);
+        self.front.stats.acl_log.note_wrong_password(
+            self.front.env.config(),
+            session,
+            user,
+            client,
+            now,
+        );
     }
 }
 
-fn auth(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn auth(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     authenticate(session, node, argv).into()
 }
 
 /// Runs AUTH.
 pub(crate) fn authenticate(
     session: &mut Session,
-    node: &mut (impl Login + ?Sized),
+    node: &mut impl Login,
     argv: &[&[u8]],
 ) -> Result<Reply<'static>> {
     let outcome = match argv {
@@ -257,19 +264,19 @@ pub(crate) fn authenticate(
 }
 
 /// Whether every new connection is `default` without a password, as far as the node knows.
-pub(crate) fn is_open(node: &(impl Login + ?Sized)) -> bool {
+pub(crate) fn is_open(node: &impl Login) -> bool {
     node.config().seems_open(node.users(), node.check_serving().is_ok())
 }
 
 /// Whether any password will do for `default`. A node that is starting cannot say so yet.
-fn needs_no_password(node: &(impl Login + ?Sized)) -> bool {
+fn needs_no_password(node: &impl Login) -> bool {
     node.users().default_user().needs_no_password() && node.check_serving().is_ok()
 }
 
 /// Compares passwords by their hashes, and without telling by time how much of one was right.
 fn log_in(
     session: &mut Session,
-    node: &mut (impl Login + ?Sized),
+    node: &mut impl Login,
     name: &[u8],
     password: &[u8],
 ) -> Result<()> {
@@ -288,11 +295,7 @@ fn log_in(
     Ok(())
 }
 
-fn client_consistency(
-    session: &mut Session,
-    _: &mut dyn NodeFacts,
-    argv: &[&[u8]],
-) -> LocalOutcome {
+fn client_consistency(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let word = argv.get(2).map(|word| word.to_ascii_uppercase());
     session.consistency = match word.as_deref() {
         Some(b"LINEARIZABLE") => Consistency::Linearizable,
@@ -302,28 +305,30 @@ fn client_consistency(
     LocalOutcome::Reply(Reply::Ok)
 }
 
-fn client_getname(session: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn client_getname(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let name = session.name.clone();
     LocalOutcome::Reply(if name.is_empty() { Reply::Nil } else { Reply::bulk_owned(name) })
 }
 
-fn client_id(session: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn client_id(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Int(session.id as i64))
 }
 
-fn client_info(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let line = node.client_line(session);
+fn client_info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let line = node.describe_client(session);
     LocalOutcome::Reply(Reply::Verbatim(line.into_bytes().into()))
 }
 
-fn client_list(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let mut lines = node.other_clients();
-    lines.push(node.client_line(session));
+fn client_list(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    // The session of the caller is borrowed, so its line is added separately.
+    let others = node.front.clients.iter().filter_map(|client| client.session.try_borrow().ok());
+    let mut lines: Vec<String> = others.map(|other| node.describe_client(&other)).collect();
+    lines.push(node.describe_client(session));
     let id_of = |line: &String| -> Option<i64> {
         line.strip_prefix("id=")?.split(' ').next().and_then(|id| id.parse().ok())
     };
     lines.sort_by_key(id_of);
-    let kept = wanted_clients(argv.get(2..).unwrap_or_default()).map(|wanted| {
+    let kept = wanted_clients(&argv[2..]).map(|wanted| {
         let kept = lines.into_iter().filter(|line| match &wanted {
             Wanted::All => true,
             Wanted::Type(kind) => kind.has(is_subscriber(line)),
@@ -360,11 +365,11 @@ fn wanted_clients(filter: &[&[u8]]) -> Result<Wanted> {
     }
 }
 
-fn client_no_evict(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn client_no_evict(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     switch(argv).map(|is_on| session.no_evict = is_on).map(|()| Reply::Ok).into()
 }
 
-fn client_no_touch(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn client_no_touch(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     switch(argv).map(|is_on| session.no_touch = is_on).map(|()| Reply::Ok).into()
 }
 
@@ -377,7 +382,7 @@ fn switch(argv: &[&[u8]]) -> Result<bool> {
     }
 }
 
-fn client_setinfo(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn client_setinfo(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let (Some(name), Some(value)) = (argv.get(2), argv.get(3)) else {
         return Err(ReplyError::SYNTAX).into();
     };
@@ -397,8 +402,8 @@ fn client_setinfo(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) 
     LocalOutcome::Reply(Reply::Ok)
 }
 
-fn client_setname(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let name = argv.get(2).copied().unwrap_or_default();
+fn client_setname(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let name = argv[2];
     if !printable(name) {
         return Err(UNPRINTABLE_NAME).into();
     }
@@ -410,14 +415,14 @@ fn printable(word: &[u8]) -> bool {
     word.iter().all(u8::is_ascii_graphic)
 }
 
-fn hello(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn hello(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     say_hello(session, node, argv).into()
 }
 
 /// Runs HELLO.
 pub(crate) fn say_hello(
     session: &mut Session,
-    node: &mut (impl Login + ?Sized),
+    node: &mut impl Login,
     argv: &[&[u8]],
 ) -> Result<Reply<'static>> {
     let mut protocol = session.protocol;
@@ -477,27 +482,25 @@ fn hello_option(option: &[u8]) -> ReplyError {
     ReplyError::made([b"ERR Syntax error in HELLO option '", option, b"'"].concat())
 }
 
-fn quit(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn quit(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Close(Some(Reply::Ok))
 }
 
-fn reset(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn reset(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     if session.monitors {
-        node.monitor(session, false);
+        node.set_monitor(session, false);
     }
-    if let Some(mode) = session.tracking.take() {
-        node.tracking_mut().set(session.id, Some(&mode), None);
-    }
-    session.reset(node.is_serving() && is_open(node), node.log_time());
+    node.front.end_tracking(session);
+    session.reset(node.front.lifecycle.is_serving() && is_open(node), node.log_time());
     LocalOutcome::Reply(Reply::status("RESET"))
 }
 
-fn select(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn select(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let mut count = node.machine().settings().databases();
-    if !node.is_serving() {
-        count = count.max(NodeFacts::config(node).shared_settings().databases()); // the log is not applied yet
+    if !node.front.lifecycle.is_serving() {
+        count = count.max(node.config().shared_settings().databases()); // the log is not applied yet
     }
-    let selected = database(argv.get(1).copied().unwrap_or_default(), count);
+    let selected = database(argv[1], count);
     selected
         .map(|db| {
             session.db = db;

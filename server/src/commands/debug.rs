@@ -6,7 +6,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ReadOutcome;
 
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 
 type Result<T> = core::result::Result<T, ReplyError>;
@@ -39,11 +39,7 @@ const HELP: [&str; 17] = [
     "    Print this help.",
 ];
 
-pub(super) fn debug(
-    session: &mut Session,
-    node: &mut dyn NodeFacts,
-    argv: &[&[u8]],
-) -> LocalOutcome {
+pub(super) fn debug(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     if !node.config().mode.debug_command.admits(session.ends.client.is_local()) {
         return Err(NOT_ALLOWED).into();
     }
@@ -60,7 +56,10 @@ pub(super) fn debug(
         (b"SLEEP", [seconds]) => {
             // Redis takes anything that is no number for zero.
             let seconds = one_line(seconds).parse().unwrap_or(0.0);
-            node.process().sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
+            node.front
+                .env
+                .process()
+                .sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
             Ok(Reply::Ok)
         }
         (b"RELOAD", [])
@@ -80,7 +79,7 @@ fn one_line(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).replace(['\r', '\n'], " ")
 }
 
-fn object(node: &dyn NodeFacts, db: usize, key: &[u8]) -> Result<Reply<'static>> {
+fn object(node: &Context<'_>, db: usize, key: &[u8]) -> Result<Reply<'static>> {
     let machine = node.machine();
     let read = |argv: &[&[u8]]| match machine.read(db, argv, machine.last_stamp().time, 0) {
         ReadOutcome::Reply(reply) => reply.into_owned(),
@@ -95,7 +94,8 @@ fn object(node: &dyn NodeFacts, db: usize, key: &[u8]) -> Result<Reply<'static>>
         Reply::Error(error) => return Err(error),
         _ => 0,
     };
-    let used_at = (node.wall_us() / 1_000_000).saturating_sub(idle.unsigned_abs()) & 0xFF_FFFF;
+    let used_at =
+        (node.view().wall_us() / 1_000_000).saturating_sub(idle.unsigned_abs()) & 0xFF_FFFF;
     let text = format!(
         "Value at:0x0 refcount:1 encoding:{} serializedlength:{length} lru:{used_at} lru_seconds_idle:{idle}",
         one_line(&encoding)

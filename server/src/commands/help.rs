@@ -5,7 +5,7 @@ use steadfast_core::commands;
 use steadfast_core::spec::{Arity, CommandSpec, Keys, categories, flags, is_container_of};
 
 use super::LocalHandler::{self, Plain};
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 
 /// `CONTAINER|HELP`, for the table of its family.
@@ -25,8 +25,8 @@ pub(super) const fn help(name: &'static str, since: &'static str) -> CommandSpec
     }
 }
 
-fn answer(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let container = argv.first().copied().unwrap_or_default();
+fn answer(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let container = argv[0];
     let name = String::from_utf8_lossy(container).to_ascii_uppercase();
     let mut lines =
         vec![format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:")];

@@ -7,11 +7,11 @@ use steadfast_core::spec::{Arity, CommandSpec, Family, Flags, Group, Keys, categ
 use super::LocalHandler::{self, Plain};
 use super::debug::debug;
 use super::help::help;
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::info::Memory;
 
-type Run = fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome;
+type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
@@ -113,14 +113,14 @@ const PEAK_MUCH: f64 = 1.5;
 const FRAGMENTED_MUCH: f64 = 1.4;
 const CLIENT_BYTES_MUCH: u64 = 200 << 10;
 
-fn lolwut(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn lolwut(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let text = format!("Redis ver. {}\n", steadfast_core::commands::REDIS_VERSION);
     LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
 }
 
-fn doctor(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let memory = Memory::of(node, Some(&*session), &node.process().usage());
-    let clients = node.client_count().max(1) as u64;
+fn doctor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let memory = Memory::of(node.view(), Some(&*session), &node.front.env.process().usage());
+    let clients = node.front.clients.count().max(1) as u64;
     let findings = [
         (
             memory.peak as f64 / memory.used.max(1) as f64 > PEAK_MUCH,
@@ -149,17 +149,17 @@ fn doctor(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Local
 }
 
 /// The C library's allocator tells nothing that would help anybody here; Redis says the same with it.
-fn malloc_stats(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn malloc_stats(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::bulk(b"Stats not supported for the current allocator"))
 }
 
-fn purge(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    node.process().release_memory();
+fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    node.front.env.process().release_memory();
     LocalOutcome::Reply(Reply::Ok)
 }
 
-fn stats(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let memory = Memory::of(node, Some(&*session), &node.process().usage());
+fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let memory = Memory::of(node.view(), Some(&*session), &node.front.env.process().usage());
     let name = |name: &'static str| Reply::bulk(name.as_bytes());
     let int = |number: u64| Reply::Int(number as i64);
     let percent = |part: u64, whole: u64| Reply::Double(part as f64 * 100.0 / whole.max(1) as f64);
@@ -212,6 +212,6 @@ fn stats(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalO
 }
 
 /// Clients and tools ask before they use what a module brings.
-fn modules(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn modules(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Array(Vec::new()))
 }

@@ -8,6 +8,7 @@ mod cluster;
 mod command;
 mod config;
 mod connection;
+mod context;
 mod debug;
 mod help;
 mod key_specs;
@@ -19,44 +20,33 @@ mod sentinel;
 mod tracking;
 mod wait;
 
-use std::time::Duration;
-
 use steadfast_core::acl::Asked;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands;
-use steadfast_core::machine::StateMachine;
 use steadfast_core::spec::{
     Arity, CommandSpec, Family, Flags, Group, KeyFlags, Keys, Table, categories, flags,
 };
-use steadfast_core::state::pubsub::Counts;
 use steadfast_core::txn::Handler;
-use steadfast_replication::api::{MembershipChange, Status};
 
 pub(crate) use clients::killed_user;
 pub(crate) use cluster::check_enabled;
 pub use command::docs as command_docs;
+pub(crate) use config::config_change;
 pub(crate) use connection::{
     Login, authenticate, is_open, planned_select, say_hello, selected_database,
 };
+pub use context::Context;
 
-use crate::client::session::{Connections, Session};
+use crate::client::session::Session;
 use crate::config::Config;
-use crate::event_loop::listeners::ListenError;
-use crate::ports::Process;
-use crate::replica::rdb_save::RdbSaves;
 use crate::replica::wait::Awaited;
-use crate::stats::Activity;
-use crate::stats::acl_log::{AclLog, Refusals};
-use crate::stats::counters::Figures;
-use crate::tracking::Tracking;
 
 /// What runs a node-local command.
 #[derive(Clone, Copy, Debug)]
 pub enum LocalHandler {
     /// A function of session and node.
-    Plain(fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome),
+    Plain(fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome),
     /// MULTI, EXEC, DISCARD, WATCH and UNWATCH: `dispatch` carries them out.
     Multi,
     /// EXEC
@@ -91,102 +81,6 @@ impl From<Result<Reply<'static>, ReplyError>> for LocalOutcome {
     fn from(result: Result<Reply<'static>, ReplyError>) -> Self {
         Self::Reply(result.unwrap_or_else(Reply::Error))
     }
-}
-
-/// What handlers may know and do of the node.
-pub trait NodeFacts {
-    /// Settings.
-    fn config(&self) -> &Config;
-    /// What was refused here for want of permission.
-    fn acl_log(&mut self) -> &mut AclLog;
-    /// How often that was.
-    fn refusals(&self) -> Refusals;
-    /// Somebody has said a wrong password for a user.
-    fn note_wrong_password(&mut self, session: &Session, user: &[u8]);
-    /// CONFIG SET.
-    ///
-    /// # Errors
-    /// Its certificates or addresses cannot be used. No setting was changed.
-    fn configure(&mut self, config: Config) -> Result<(), ListenError>;
-    /// CONFIG REWRITE or ACL SAVE has written a file.
-    fn note_file_saved(&mut self);
-    /// The state.
-    fn machine(&self) -> &StateMachine;
-    /// Bytes that the Lua engine holds between scripts.
-    fn lua_bytes(&self) -> usize;
-    /// What replication publishes.
-    fn status(&self) -> &Status;
-    /// Own id.
-    fn node_id(&self) -> u64;
-    /// Clients of this node that wait for a key, for disks, or for the end of a pause.
-    fn blocked_count(&self) -> usize;
-    /// Whether clients' commands are taken; before that they are answered `LOADING`.
-    fn is_serving(&self) -> bool;
-    /// Whether reads are answered from a leader's lease now.
-    fn has_lease(&self) -> bool;
-    /// Log time as estimated here.
-    fn log_time(&self) -> UnixMillis;
-    /// Seconds since this process began to serve.
-    fn uptime_seconds(&self) -> u64;
-    /// One line per client but the one that asks.
-    fn other_clients(&self) -> Vec<String>;
-    /// The line of the client that asks.
-    fn client_line(&self, session: &Session) -> String;
-    /// How much a client is subscribed to.
-    fn subscriptions_of(&self, session: &Session) -> Counts;
-    /// Ends the connections of all other clients that fit; answers how many there were.
-    fn end_clients(&mut self, fits: &dyn Fn(&Session, Counts) -> bool) -> usize;
-    /// CLIENT PAUSE.
-    fn pause(&mut self, lasts: Duration, only_writes: bool);
-    /// CLIENT UNPAUSE.
-    fn unpause(&mut self);
-    /// Clients connected.
-    fn client_count(&self) -> usize;
-    /// Counters.
-    fn figures(&self) -> &Figures;
-    /// CONFIG RESETSTAT.
-    fn reset_counters(&mut self);
-    /// If this node leads, has another one lead: the given one, or whichever has most of the log.
-    fn hand_over(&mut self, to: Option<u64>);
-    /// If this node leads, begins to change who is a member. Answers the ticket by which a refusal is known.
-    fn change_members(&mut self, change: MembershipChange) -> u64;
-    /// Takes a snapshot as soon as there is none under way.
-    fn save(&mut self);
-    /// Whether a snapshot is under way, or is to be taken.
-    fn is_saving(&self) -> bool;
-    /// Begins to write the RDB file.
-    ///
-    /// # Errors
-    /// A save is in progress.
-    fn save_rdb(&mut self) -> Result<(), ReplyError>;
-    /// The save of the RDB file that is in progress, and earlier ones.
-    fn rdb_saves(&self) -> &RdbSaves;
-    /// SHUTDOWN. `saves` is true for the option SAVE and false for NOSAVE.
-    fn shut_down(&mut self, saves: Option<bool>);
-    /// What this node does for its clients.
-    fn activity(&self) -> &Activity;
-    /// The same, to be begun anew.
-    fn activity_mut(&mut self) -> &mut Activity;
-    /// MONITOR of the client that asks, or its end.
-    fn monitor(&mut self, session: &Session, begins: bool);
-    /// Which clients keep copies, and of what.
-    fn tracking(&self) -> &Tracking;
-    /// The same, to be changed.
-    fn tracking_mut(&mut self) -> &mut Tracking;
-    /// Whether a client is connected here.
-    fn has_client(&self, id: u64) -> bool;
-    /// Whether an id is one that this node gives to its clients, and no other.
-    fn numbers_client(&self, id: u64) -> bool;
-    /// What all clients' connections come to. `session` is the one that asks, if a client does.
-    fn connections(&self, session: Option<&Session>) -> Connections;
-    /// The monotonic clock.
-    fn now(&self) -> Duration;
-    /// The wall clock, in microseconds.
-    fn wall_us(&self) -> u64;
-    /// What the system knows of this process.
-    fn process(&self) -> &dyn Process;
-    /// This start's number, which no other has.
-    fn incarnation(&self) -> u64;
 }
 
 /// Every family of this table.
@@ -278,7 +172,7 @@ const TRANSACTIONS: Family<LocalHandler> = Family {
 };
 
 /// Queued or not, it drops the preconditions; EXEC has taken its own by then.
-fn unwatch(session: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn unwatch(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     session.unwatch();
     LocalOutcome::Reply(Reply::Ok)
 }

@@ -7,12 +7,12 @@ use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, 
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
+use crate::client::login::PastLogin;
 use crate::client::session::Session;
-use crate::event_loop::auth::PastLogin;
 use crate::stats::CommandFigures;
 
-type Run = fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome;
+type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
@@ -127,13 +127,13 @@ fn text(text: String) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
 }
 
-fn latency_doctor(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    text(node.activity().latency.report(node.wall_us() / 1_000_000))
+fn latency_doctor(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    text(node.front.stats.activity.latency.report(node.view().wall_us() / 1_000_000))
 }
 
-fn latency_graph(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let event = argv.get(2).copied().unwrap_or_default();
-    let graph = node.activity().latency.graph(event, node.wall_us() / 1_000_000);
+fn latency_graph(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let event = argv[2];
+    let graph = node.front.stats.activity.latency.graph(event, node.view().wall_us() / 1_000_000);
     graph.map_or_else(
         || {
             let none = [b"ERR No samples available for event '", event, b"'"].concat();
@@ -144,14 +144,14 @@ fn latency_graph(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> L
 }
 
 /// A container stands for its subcommands.
-fn latency_histogram(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let wanted = argv.get(2..).unwrap_or_default();
+fn latency_histogram(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let wanted = &argv[2..];
     let is_wanted = |name: &str| {
-        let container = name.split('|').next().unwrap_or_default();
+        let container = name.split('|').next().expect("a split yields one part");
         let is = |own: &str| wanted.iter().any(|word| word.eq_ignore_ascii_case(own.as_bytes()));
         wanted.is_empty() || is(name) || is(container)
     };
-    let all = node.activity().commands.all();
+    let all = node.front.stats.activity.commands.all();
     let told = all.into_iter().filter(|own| is_wanted(own.name) && own.times.is_some());
     let one = |own: &CommandFigures| {
         let buckets = own.distribution().into_iter().map(|(bound, calls)| (int(bound), int(calls)));
@@ -164,15 +164,15 @@ fn latency_histogram(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) 
     LocalOutcome::Reply(Reply::Map(told.map(one).collect()))
 }
 
-fn latency_history(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let event = node.activity().latency.event(argv.get(2).copied().unwrap_or_default());
+fn latency_history(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let event = node.front.stats.activity.latency.event(argv[2]);
     let samples = event.into_iter().flat_map(|(_, event)| event.samples());
     let sample = |one: crate::stats::Sample| Reply::Array(vec![int(one.second), int(one.millis)]);
     LocalOutcome::Reply(Reply::Array(samples.map(sample).collect()))
 }
 
-fn latency_latest(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let events = node.activity().latency.events().map(|(name, event)| {
+fn latency_latest(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let events = node.front.stats.activity.latency.events().map(|(name, event)| {
         let last = event.latest();
         let name = Reply::bulk(name.as_bytes());
         Reply::Array(vec![name, int(last.second), int(last.millis), int(event.worst)])
@@ -180,21 +180,21 @@ fn latency_latest(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> Loc
     LocalOutcome::Reply(Reply::Array(events.collect()))
 }
 
-fn latency_reset(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let count = node.activity_mut().latency.reset(argv.get(2..).unwrap_or_default());
+fn latency_reset(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let count = node.front.stats.activity.latency.reset(&argv[2..]);
     LocalOutcome::Reply(int(count as u64))
 }
 
-fn monitor(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn monitor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     const MONITOR: &[&[u8]] = &[b"MONITOR"];
     session.monitors = true;
-    session.monitor_login = Some(PastLogin::of(session, MONITOR, node.log_time()));
-    node.monitor(session, true);
+    session.monitor_login = Some(PastLogin::of(session, MONITOR, node.view().log_time()));
+    node.set_monitor(session, true);
     LocalOutcome::Reply(Reply::Ok)
 }
 
-fn slowlog_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let count = match argv.get(2..).unwrap_or_default() {
+fn slowlog_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let count = match &argv[2..] {
         [] => Some(SLOW_TOLD),
         [word] => match parse_int(word) {
             Some(-1) => Some(usize::MAX),
@@ -209,7 +209,7 @@ fn slowlog_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loc
     let Some(count) = count else {
         return Err(ReplyError::fixed("ERR count should be greater than or equal to -1")).into();
     };
-    let told = node.activity().slowlog.all().take(count).map(|slow| {
+    let told = node.front.stats.activity.slowlog.all().take(count).map(|slow| {
         let words = slow.words.iter().map(|word| Reply::bulk_owned(word.clone()));
         Reply::Array(vec![
             int(slow.id),
@@ -223,11 +223,11 @@ fn slowlog_get(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loc
     LocalOutcome::Reply(Reply::Array(told.collect()))
 }
 
-fn slowlog_len(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(int(node.activity().slowlog.all().len() as u64))
+fn slowlog_len(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    LocalOutcome::Reply(int(node.front.stats.activity.slowlog.all().len() as u64))
 }
 
-fn slowlog_reset(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    node.activity_mut().slowlog.reset();
+fn slowlog_reset(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    node.front.stats.activity.slowlog.reset();
     LocalOutcome::Reply(Reply::Ok)
 }

@@ -11,12 +11,12 @@ use steadfast_replication::membership::{Goal, HOST_BYTES_MAX, Member};
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::replication::check_leads;
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::config::{address, parse_address};
 use crate::errors;
 
-type Run = fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome;
+type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
@@ -84,7 +84,7 @@ fn id(word: Option<&&[u8]>) -> Result<u64, ReplyError> {
     id.filter(|id| (1..=u64::from(u32::MAX)).contains(id)).ok_or(errors::NO_NEW_MEMBER)
 }
 
-fn add(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn add(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let asked = check_leads(node).and_then(|()| {
         let place = argv.get(3).and_then(|word| core::str::from_utf8(word).ok());
         let place = place.and_then(parse_address).filter(|(host, _)| host.len() <= HOST_BYTES_MAX);
@@ -116,7 +116,9 @@ fn add(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcom
             Some(_) => Ok(Reply::Ok),
             None => {
                 let member = Member { id, host, port };
-                Ok(ticket(node.change_members(MembershipChange::Add { member, goal })))
+                Ok(ticket(
+                    node.replica.raft().change_members(MembershipChange::Add { member, goal }),
+                ))
             }
         }
     });
@@ -127,11 +129,11 @@ fn ticket(number: u64) -> Reply<'static> {
     Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-fn promote(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn promote(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let asked = check_leads(node).and_then(|()| {
         let KnownMember { id, votes, .. } = member(node, argv.get(2))?;
-        let promoted = |node: &mut dyn NodeFacts| {
-            ticket(node.change_members(MembershipChange::Promote { id }))
+        let promoted = |node: &mut Context<'_>| {
+            ticket(node.replica.raft().change_members(MembershipChange::Promote { id }))
         };
         Ok(if votes { Reply::Ok } else { promoted(node) })
     });
@@ -139,7 +141,7 @@ fn promote(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOu
 }
 
 /// A leader that is to go has another one lead, and refuses what it was asked for then: whoever leads is to be asked.
-fn remove(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn remove(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let asked = check_leads(node).and_then(|()| {
         if node.status().is_former_member(id(argv.get(2))?) {
             return Ok(Reply::Ok);
@@ -148,13 +150,13 @@ fn remove(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOut
         if node.status().members().len() == 1 {
             return Err(errors::LAST_ONE_STAYS);
         }
-        Ok(ticket(node.change_members(MembershipChange::Remove { id })))
+        Ok(ticket(node.replica.raft().change_members(MembershipChange::Remove { id })))
     });
     asked.into()
 }
 
 /// A member by its id.
-fn member(node: &dyn NodeFacts, word: Option<&&[u8]>) -> Result<KnownMember, ReplyError> {
+fn member(node: &Context<'_>, word: Option<&&[u8]>) -> Result<KnownMember, ReplyError> {
     let (id, members) = (id(word)?, node.status().members());
     members.into_iter().find(|member| member.id == id).ok_or(errors::NO_SUCH_NODE)
 }

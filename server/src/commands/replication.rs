@@ -8,7 +8,7 @@ use steadfast_replication::api::KnownMember;
 use steadfast_replication::types::Role;
 
 use super::LocalHandler::{self, Plain};
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::errors;
 use crate::info::topology::{self, ReportedRole};
@@ -127,23 +127,23 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
     ],
 };
 
-fn failover(_: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn failover(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Err(errors::NO_FAILOVER).into()
 }
 
 /// The answer says that it was asked for: who leads then, `INFO raft` tells.
-fn stepdown(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn stepdown(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let asked = check_leads(node).and_then(|()| {
         if node.status().members().len() <= 1 {
             return Err(errors::NOBODY_ELSE);
         }
-        node.hand_over(None);
+        node.replica.raft().transfer_leadership(None);
         Ok(Reply::Ok)
     });
     asked.into()
 }
 
-fn transfer(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn transfer(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let id = argv.get(2).and_then(|word| parse_int(word)).and_then(|id| u64::try_from(id).ok());
     let members = node.status().members();
     let known = id.and_then(|id| members.iter().find(|member| member.id == id));
@@ -154,18 +154,18 @@ fn transfer(_: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalO
         if !votes {
             return Err(errors::LEARNERS_DO_NOT_LEAD);
         }
-        if id != node.node_id() {
+        if id != node.replica.node_id() {
             if !node.status().is_connected(id) {
                 return Err(errors::NODE_OUT_OF_REACH);
             }
-            node.hand_over(Some(id));
+            node.replica.raft().transfer_leadership(Some(id));
         }
         Ok(Reply::Ok)
     });
     asked.into()
 }
 
-pub(super) fn check_leads(node: &dyn NodeFacts) -> Result<(), ReplyError> {
+pub(super) fn check_leads(node: &Context<'_>) -> Result<(), ReplyError> {
     if node.status().role() == Role::Leader {
         return Ok(());
     }
@@ -173,8 +173,8 @@ pub(super) fn check_leads(node: &dyn NodeFacts) -> Result<(), ReplyError> {
 }
 
 /// What Redis's replicas say of themselves is accepted: they are told at PSYNC that there is nothing to follow.
-fn replconf(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let (pairs, rest) = argv.get(1..).unwrap_or_default().as_chunks::<2>();
+fn replconf(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let (pairs, rest) = argv[1..].as_chunks::<2>();
     if !rest.is_empty() {
         return Err(ReplyError::SYNTAX).into();
     }
@@ -190,13 +190,13 @@ fn replconf(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> Loc
 }
 
 /// Every node takes writes already, so `NO ONE` has nothing to change, as on a Redis master.
-fn replicaof(_: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn replicaof(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let is_no_one = matches!(argv, [_, host, port] if host.eq_ignore_ascii_case(b"NO") && port.eq_ignore_ascii_case(b"ONE"));
     if is_no_one { Ok(Reply::Ok) } else { Err(errors::NO_REPLICAOF) }.into()
 }
 
 /// At its port a sentinel says that it is one. Otherwise the offset is the applied index.
-fn role(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn role(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let text = |text: &str| Reply::bulk_owned(text);
     if session.ends.at_sentinel {
         let masters = Reply::Array(vec![text(&node.config().sentinel_master)]);
@@ -204,7 +204,7 @@ fn role(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOu
     }
     let index = node.machine().applied_index();
     let offset = i64::try_from(index).unwrap_or(i64::MAX);
-    LocalOutcome::Reply(Reply::Array(match topology::role(node, Some(session)) {
+    LocalOutcome::Reply(Reply::Array(match topology::role(node.view(), Some(session)) {
         ReportedRole::Master(replicas) => {
             let replicas = replicas.into_iter().map(|replica| {
                 let words = [replica.host, replica.port.to_string(), index.to_string()];

@@ -7,11 +7,11 @@ use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, 
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::info::topology::{self, KnownNode};
 
-type Run = fn(&mut Session, &mut dyn NodeFacts, &[&[u8]]) -> LocalOutcome;
+type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn sentinel(
     name: &'static str,
@@ -59,16 +59,16 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
 };
 
 /// Whether the client names our master.
-fn check_name(node: &dyn NodeFacts, argv: &[&[u8]]) -> Result<(), ReplyError> {
+fn check_name(node: &Context<'_>, argv: &[&[u8]]) -> Result<(), ReplyError> {
     if argv.get(2).is_some_and(|name| *name == node.config().sentinel_master.as_bytes()) {
         return Ok(());
     }
     Err(ReplyError::fixed("ERR No such master with that name"))
 }
 
-fn ckquorum(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn ckquorum(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let answer = check_name(node, argv).and_then(|()| {
-        let nodes = topology::nodes(node, session);
+        let nodes = topology::nodes(node.view(), session);
         let up = nodes.iter().filter(|node| node.is_up).count();
         if node.status().leader_id() != 0 && up * 2 > nodes.len() {
             let text = format!(
@@ -85,13 +85,13 @@ fn ckquorum(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> 
 
 fn get_master_addr_by_name(
     session: &mut Session,
-    node: &mut dyn NodeFacts,
+    node: &mut Context<'_>,
     argv: &[&[u8]],
 ) -> LocalOutcome {
     if check_name(node, argv).is_err() {
         return LocalOutcome::Reply(Reply::NilArray); // as Sentinel does, and as clients expect
     }
-    let nodes = topology::nodes(node, session);
+    let nodes = topology::nodes(node.view(), session);
     let leader = nodes.into_iter().find(|node| node.leads);
     LocalOutcome::Reply(leader.map_or(Reply::NilArray, |leader| {
         Reply::Array(vec![
@@ -101,7 +101,7 @@ fn get_master_addr_by_name(
     }))
 }
 
-fn master(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn master(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let leader = check_name(node, argv).and_then(|()| {
         let leader = masters_of(session, node).into_iter().next();
         leader.ok_or(ReplyError::fixed("ERR internal error: a node without nodes"))
@@ -109,12 +109,12 @@ fn master(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> Lo
     leader.into()
 }
 
-fn masters(session: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn masters(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Array(masters_of(session, node)))
 }
 
-fn masters_of(session: &Session, node: &dyn NodeFacts) -> Vec<Reply<'static>> {
-    let nodes = topology::nodes(node, session);
+fn masters_of(session: &Session, node: &Context<'_>) -> Vec<Reply<'static>> {
+    let nodes = topology::nodes(node.view(), session);
     let others = nodes.len().saturating_sub(1);
     let leaders = nodes.iter().filter(|node| node.leads).map(|leader| {
         let mut facts = facts(node, leader, node.config().sentinel_master.clone(), "master");
@@ -129,14 +129,14 @@ fn masters_of(session: &Session, node: &dyn NodeFacts) -> Vec<Reply<'static>> {
     leaders.collect()
 }
 
-fn myid(_: &mut Session, node: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
-    let name = topology::cluster_name(node, node.node_id());
+fn myid(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let name = topology::cluster_name(node.view(), node.replica.node_id());
     LocalOutcome::Reply(Reply::bulk_owned(name))
 }
 
-fn replicas(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn replicas(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let found = check_name(node, argv).map(|()| {
-        let nodes = topology::nodes(node, session);
+        let nodes = topology::nodes(node.view(), session);
         let leader = nodes.iter().find(|node| node.leads);
         let index = node.machine().applied_index().to_string();
         let replicas = nodes.iter().filter(|node| !node.leads).map(|replica| {
@@ -155,11 +155,11 @@ fn replicas(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> 
     found.into()
 }
 
-fn sentinels(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn sentinels(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let found = check_name(node, argv).map(|()| {
-        let nodes = topology::nodes(node, session);
+        let nodes = topology::nodes(node.view(), session);
         let others = nodes.iter().filter(|other| !other.is_own).map(|other| {
-            let name = topology::cluster_name(node, other.id);
+            let name = topology::cluster_name(node.view(), other.id);
             map(facts(node, other, name, "sentinel"))
         });
         Reply::Array(others.collect())
@@ -169,7 +169,7 @@ fn sentinels(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) ->
 
 /// What Sentinel says of any node.
 fn facts(
-    asked: &dyn NodeFacts,
+    asked: &Context<'_>,
     node: &KnownNode,
     name: String,
     kind: &str,
@@ -179,7 +179,7 @@ fn facts(
         ("name", name),
         ("ip", node.host.clone()),
         ("port", node.port.to_string()),
-        ("runid", topology::cluster_name(asked, node.id)),
+        ("runid", topology::cluster_name(asked.view(), node.id)),
         ("flags", format!("{kind}{down}")),
         ("link-pending-commands", "0".to_owned()),
         ("link-refcount", "1".to_owned()),

@@ -6,10 +6,10 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
 
 use super::LocalHandler::{self, Plain};
-use super::{LocalOutcome, NodeFacts};
+use super::{Context, LocalOutcome};
+use crate::client::login::PastLogin;
 use crate::client::session::Session;
 use crate::client::tracking_mode::{Asked, Mode};
-use crate::event_loop::auth::PastLogin;
 
 type Result<T> = core::result::Result<T, ReplyError>;
 
@@ -79,8 +79,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
     ],
 };
 
-fn caching(session: &mut Session, _: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
-    let word = argv.get(2).copied().unwrap_or_default();
+fn caching(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let word = argv[2];
     let said = session.tracking.as_mut().ok_or(NO_TRACKING).and_then(|mode| mode.say_caching(word));
     said.map(|()| Reply::Ok).into()
 }
@@ -90,14 +90,14 @@ fn redirect(session: &Session) -> Reply<'static> {
     Reply::Int(session.tracking.as_ref().map_or(-1, |mode| mode.redirect as i64))
 }
 
-fn getredir(session: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn getredir(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(redirect(session))
 }
 
-fn tracking(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> LocalOutcome {
+fn tracking(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     const TRACKING_ON: &[&[u8]] = &[b"CLIENT", b"TRACKING", b"ON"];
     let old = session.tracking.as_deref();
-    let new = asked(node, argv.get(3..).unwrap_or_default()).and_then(|asked| {
+    let new = asked(node, &argv[3..]).and_then(|asked| {
         match argv.get(2).map(|word| word.to_ascii_uppercase()).as_deref() {
             Some(b"ON") => Mode::changed(old, asked).map(Some),
             Some(b"OFF") => Ok(None),
@@ -109,15 +109,16 @@ fn tracking(session: &mut Session, node: &mut dyn NodeFacts, argv: &[&[u8]]) -> 
         session.tracking_login = session
             .tracking
             .is_some()
-            .then(|| PastLogin::of(session, TRACKING_ON, node.log_time()));
-        node.tracking_mut().set(session.id, old.as_deref(), session.tracking.as_deref());
+            .then(|| PastLogin::of(session, TRACKING_ON, node.view().log_time()));
+        node.front.tracking.set(session.id, old.as_deref(), session.tracking.as_deref());
+        node.front.env.request_flush(); // the table may have to be freed
         Reply::Ok
     })
     .into()
 }
 
 /// Options are looked at in any case, also by OFF.
-fn asked(node: &dyn NodeFacts, words: &[&[u8]]) -> Result<Asked> {
+fn asked(node: &Context<'_>, words: &[&[u8]]) -> Result<Asked> {
     let mut asked = Asked::default();
     let mut words = words.iter();
     while let Some(option) = words.next() {
@@ -137,8 +138,9 @@ fn asked(node: &dyn NodeFacts, words: &[&[u8]]) -> Result<Asked> {
                 }
                 let id = parse_int(id).ok_or(ReplyError::NOT_AN_INTEGER)?;
                 asked.redirect = u64::try_from(id).map_err(|_| NO_CLIENT)?;
-                if !node.has_client(asked.redirect) {
-                    let is_own = asked.redirect == 0 || node.numbers_client(asked.redirect);
+                if node.front.clients.get(asked.redirect).is_none() {
+                    let is_own =
+                        asked.redirect == 0 || node.front.clients.is_own_id(asked.redirect);
                     return Err(if is_own { NO_CLIENT } else { ELSEWHERE });
                 }
             }
@@ -148,7 +150,7 @@ fn asked(node: &dyn NodeFacts, words: &[&[u8]]) -> Result<Asked> {
     Ok(asked)
 }
 
-fn trackinginfo(session: &mut Session, _: &mut dyn NodeFacts, _: &[&[u8]]) -> LocalOutcome {
+fn trackinginfo(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let mode = session.tracking.as_deref();
     let flags = mode.map_or_else(|| vec!["off"], Mode::flags);
     let flags = flags.into_iter().map(|flag| Reply::bulk(flag.as_bytes())).collect();

@@ -7,6 +7,7 @@
 //! Settings that change replies, and the ACL users, are replicated state. `start_values` decides which of a node's own values a start
 //! applies to that state (docs/decisions/2026-12-26-flags-and-files-win.md).
 
+mod access;
 mod cluster_secret;
 mod directive;
 mod error;

@@ -6,50 +6,62 @@ use std::ops::Range;
 
 use steadfast_core::base::prefetch::PREFETCHED_KEYS_MAX;
 use steadfast_core::commands;
-use steadfast_replication::ports::Clock;
+use steadfast_core::machine::StateMachine;
 
-use super::Shell;
+use super::EventLoop;
 use crate::client::Client;
 use crate::resp::take_name_and_key;
 
 /// Fewer keys stay in the processor's caches by themselves.
-pub(crate) const KEYS_MIN: usize = 4096;
+pub(super) const KEYS_MIN: usize = 4096;
 /// Bytes of a request that is put off: each connection has room for one.
 const REQUEST_BYTES_MAX: usize = 160;
 
 /// Keys of reads that were put off, and that are not prefetched yet.
 #[derive(Debug, Default)]
-pub(crate) struct Lookahead {
+pub(super) struct Lookahead {
     bytes: Vec<u8>,
     /// The database of each, and where it stands.
     keys: Vec<(usize, Range<usize>)>,
 }
 
+impl Lookahead {
+    /// Prefetches the keys that have gathered.
+    pub(super) fn prefetch(&mut self, machine: &StateMachine) {
+        let Self { bytes, keys } = self;
+        if keys.len() > 1 {
+            machine.prefetch(keys.iter().map(|(db, key)| (*db, &bytes[key.clone()])));
+        }
+        keys.clear();
+        bytes.clear();
+    }
+}
+
 /// A request that was put off, outside of the input buffer: all connections go on sharing one.
-pub(crate) struct PutOff {
+pub(super) struct PutOff {
     bytes: [u8; REQUEST_BYTES_MAX],
     length: usize,
 }
 
 impl PutOff {
-    pub(crate) fn bytes(&self) -> &[u8] {
-        self.bytes.get(..self.length).unwrap_or_default()
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes[..self.length]
     }
 }
 
 /// Whether a command looks its key up where it arrives. Writes do where they are applied.
-pub(crate) fn reads_key(argv: &[&[u8]]) -> bool {
+pub(super) fn reads_key(argv: &[&[u8]]) -> bool {
     matches!(argv, [name, [_, ..], ..] if commands::lookup(name).is_some_and(|spec| !spec.handler.is_write()))
 }
 
-impl<C: Clock> Shell<C> {
+impl EventLoop {
     /// Takes all the input of a connection, if it is a single read that is worth putting off.
     #[inline]
-    pub(crate) fn put_off(&mut self, client: &Client, input: &[u8]) -> Option<PutOff> {
+    pub(super) fn put_off(&mut self, client: &Client, input: &[u8]) -> Option<PutOff> {
         let db = client.session.borrow().db;
         if input.len() > REQUEST_BYTES_MAX
-            || self.clients.len() < 2
-            || self.machine.key_count(db) < KEYS_MIN
+            || self.front.clients.count() < 2
+            || self.machine().key_count(db) < KEYS_MIN
             || self.is_stranger(client)
         {
             return None;
@@ -57,25 +69,14 @@ impl<C: Clock> Shell<C> {
         let mut rest = input;
         let [_, key] =
             take_name_and_key(&mut rest).filter(|words| rest.is_empty() && reads_key(words))?;
-        let Lookahead { bytes, keys } = &mut self.lookahead;
+        let Lookahead { bytes, keys } = self.buffers.lookahead();
         keys.push((db, bytes.len()..bytes.len() + key.len()));
         bytes.extend_from_slice(key);
         if keys.len() == PREFETCHED_KEYS_MAX {
-            self.look_ahead();
+            self.buffers.lookahead().prefetch(self.replica.machine());
         }
         let mut request = PutOff { bytes: [0; REQUEST_BYTES_MAX], length: input.len() };
-        request.bytes.get_mut(..input.len())?.copy_from_slice(input);
+        request.bytes[..input.len()].copy_from_slice(input);
         Some(request)
-    }
-
-    /// Prefetches the keys that have gathered.
-    pub(crate) fn look_ahead(&mut self) {
-        let Lookahead { bytes, keys } = &mut self.lookahead;
-        if keys.len() > 1 {
-            self.machine
-                .prefetch(keys.iter().filter_map(|(db, key)| Some((*db, bytes.get(key.clone())?))));
-        }
-        keys.clear();
-        bytes.clear();
     }
 }

@@ -4,22 +4,22 @@
 use steadfast_core::acl::{Asked, DEFAULT, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_replication::ports::Clock;
 
-use super::Shell;
+use super::EventLoop;
 use crate::client::session::Session;
-use crate::commands::{Found, Login, NodeFacts, authenticate, say_hello};
+use crate::commands::{Found, Login, authenticate, say_hello};
 use crate::config::Config;
+use crate::info::NodeView;
 
 /// Follows who will be logged in at each command of a transaction.
-pub(crate) struct QueuedLogin {
+pub(super) struct QueuedLogin {
     /// A scratch session, which is authenticated once a queued command has logged in.
     session: Session,
 }
 
 impl QueuedLogin {
     /// Starts before the first queued command of `session`.
-    pub(crate) fn new(session: &Session) -> Self {
+    pub(super) fn new(session: &Session) -> Self {
         Self { session: Session::new(session.id, session.ends.clone(), false, 0) }
     }
 
@@ -27,19 +27,19 @@ impl QueuedLogin {
     ///
     /// # Errors
     /// An earlier command logs in as a user who may not run this one.
-    pub(crate) fn admit<C: Clock>(
+    pub(super) fn admit(
         &mut self,
-        shell: &Shell<C>,
+        event_loop: &EventLoop,
         found: Found,
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
         // A login that fails changes nothing, and gets its error when it runs.
         match found.name() {
-            "AUTH" => drop(authenticate(&mut self.session, &mut DryRun(shell), argv)),
-            "HELLO" => drop(say_hello(&mut self.session, &mut DryRun(shell), argv)),
+            "AUTH" => drop(authenticate(&mut self.session, &mut DryRun(event_loop.view()), argv)),
+            "HELLO" => drop(say_hello(&mut self.session, &mut DryRun(event_loop.view()), argv)),
             _ if self.session.authenticated => {
                 let user = self.session.user.as_deref().unwrap_or(DEFAULT);
-                shell.check(user, &found.asked(argv)).map_err(Asked::refusal_in_exec)?;
+                event_loop.check(user, &found.asked(argv)).map_err(Asked::refusal_in_exec)?;
             }
             _ => {}
         }
@@ -48,23 +48,23 @@ impl QueuedLogin {
 }
 
 /// Checks a password without logging a failure.
-struct DryRun<'a>(&'a (dyn NodeFacts + 'a));
+struct DryRun<'a>(NodeView<'a>);
 
 impl Login for DryRun<'_> {
     fn config(&self) -> &Config {
-        Login::config(self.0)
+        self.0.config()
     }
 
     fn users(&self) -> &Users {
-        self.0.users()
+        self.0.machine().users()
     }
 
     fn log_time(&self) -> UnixMillis {
-        Login::log_time(self.0)
+        self.0.log_time()
     }
 
     fn is_replica(&self) -> bool {
-        Login::is_replica(self.0)
+        self.0.is_replica()
     }
 
     fn check_serving(&self) -> Result<(), ReplyError> {

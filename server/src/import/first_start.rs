@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use steadfast_replication::ports::{Clock, Disk};
+use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{Origin, origin};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::oneshot;
@@ -24,7 +24,7 @@ use super::metadata::Shared;
 use super::report::Tally;
 use super::{FirstStartError, ImportError, conflict, copy, read_through};
 use crate::config::{Config, Import};
-use crate::event_loop::SharedShell;
+use crate::event_loop::SharedEventLoop;
 use crate::event_loop::connection::serve_client;
 use crate::os::logging::date;
 use crate::private_files::private_file;
@@ -368,24 +368,21 @@ async fn bring_in(
 }
 
 /// Serves that client, and then everybody else: from this call on, nobody but it.
-pub(crate) fn serve_first<C: Clock>(
-    shell: SharedShell<C>,
+pub(crate) fn serve_first(
+    event_loop: SharedEventLoop,
     predecessor: Predecessor,
 ) -> impl Future<Output = ()> {
     let Predecessor { stream, done } = predecessor;
-    let client = shell.borrow_mut().admit_importer();
+    let client = event_loop.borrow_mut().begin_import();
     async move {
-        drop(spawn_local(serve_client(Rc::clone(&shell), stream, client)));
+        drop(spawn_local(serve_client(Rc::clone(&event_loop), stream, client)));
         let ended = done.await.unwrap_or(Err(FirstStartError::ThreadEnded));
-        let mut shell = shell.borrow_mut();
+        let mut event_loop = event_loop.borrow_mut();
         match ended {
             Ok(Tally { keys, expired_keys, .. }) => {
-                let shell = &mut *shell;
-                shell.rdb_saves.note_import(&shell.machine, keys - expired_keys, expired_keys);
-                shell.end_import();
+                event_loop.end_import(keys - expired_keys, expired_keys)
             }
-            Err(_) if shell.closing => {} // it was stopped, and begins again at the next start
-            Err(why) => shell.stop(Err(why.to_string())),
+            Err(why) => event_loop.fail_import(why.into()),
         }
     }
 }

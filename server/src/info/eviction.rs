@@ -1,6 +1,6 @@
 //! What is said of `maxmemory` and of what it costs: everything that INFO and MEMORY know of it stands here.
 
-use crate::commands::NodeFacts;
+use super::NodeView;
 
 /// The limit, and what it has led to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,22 +30,23 @@ pub(super) struct Eviction {
 }
 
 impl Eviction {
-    pub(super) fn of(node: &dyn NodeFacts) -> Self {
+    pub(super) fn of(node: NodeView<'_>) -> Self {
         let (machine, statistics) = (node.machine(), node.machine().statistics());
         let setting = |wanted: &str| {
             let found = machine.settings().all().find(|(name, _)| *name == wanted);
-            found.map(|(_, value)| value).unwrap_or_default()
+            found.expect("the state has this setting").1
         };
         let lock_like_bytes = machine.lock_like_bytes();
         let protected_bytes = machine.lock_like_bytes_protected();
         Self {
-            maxmemory: setting("maxmemory").parse().unwrap_or(0),
+            maxmemory: machine.settings().maxmemory(),
             effective: machine.memory_limit().unwrap_or(0),
             policy: setting("maxmemory-policy"),
             protects: setting("evict-protect") == "yes",
             evicted_keys: statistics.evicted_keys,
-            refused: statistics.refused_full + node.figures().refused_full,
-            refused_protected: statistics.refused_protected + node.figures().refused_protected,
+            refused: statistics.refused_full + node.front.stats.counters.refused_full,
+            refused_protected: statistics.refused_protected
+                + node.front.stats.counters.refused_protected,
             is_full_of_protected_keys: machine.is_full_of_protected_keys(),
             lock_like_bytes,
             is_lock_protection_lifted: protected_bytes.is_some_and(|bytes| lock_like_bytes > bytes),

@@ -1,10 +1,10 @@
 //! The section on memory. `used_memory` is what the state counts for keys and values: the same on every node, and what a limit of memory
 //! goes by. What the process takes in all is `used_memory_rss`.
 
+use super::NodeView;
 use super::eviction::Eviction;
 use super::{Asked, Fields, Value, human};
 use crate::client::session::Session;
-use crate::commands::NodeFacts;
 use crate::ports::Usage;
 
 /// Figures of memory, in bytes where nothing else is said.
@@ -35,22 +35,22 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn of(node: &dyn NodeFacts, session: Option<&Session>, usage: &Usage) -> Self {
+    pub(crate) fn of(node: NodeView<'_>, session: Option<&Session>, usage: &Usage) -> Self {
         let machine = node.machine();
         let (counted, holdings) = (machine.used_bytes(), machine.holdings());
         // Tools compare with `used_memory` and divide by it, so it is at least the size of an empty state.
         let used = counted.max(size_of_val(machine) as u64);
         Self {
             used,
-            peak: node.activity().peak_bytes.max(used),
+            peak: node.front.stats.activity.peak_bytes.max(used),
             overhead: holdings.overhead_bytes + (used - counted),
             keys: holdings.keys,
             scripts: holdings.script_bytes,
             libraries: holdings.library_bytes,
-            lua: node.lua_bytes() as u64,
+            lua: node.sandbox.memory_bytes() as u64,
             clients: node.connections(session).bytes as u64,
             resident: usage.resident_bytes,
-            startup: node.activity().startup_bytes,
+            startup: node.front.stats.activity.startup_bytes,
             total: usage.total_bytes,
         }
     }

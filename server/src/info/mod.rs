@@ -9,15 +9,17 @@ mod node;
 mod persistence;
 mod stats;
 pub(crate) mod topology;
+mod view;
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::fmt::{self, Write};
 
 pub(crate) use memory::Memory;
+pub(crate) use view::NodeView;
 
 use crate::client::session::Session;
-use crate::commands::NodeFacts;
+
 use crate::ports::Usage;
 
 /// What a field says.
@@ -109,10 +111,10 @@ fn human(bytes: u64) -> String {
         return format!("{bytes}B");
     }
     let mut units = "KMGTPE".chars();
-    let mut name = units.next().unwrap_or_default();
+    let mut name = units.next().expect("a u64 is less than 1024 exbibytes");
     while bytes / unit >= 1024 {
         unit <<= 10;
-        name = units.next().unwrap_or_default();
+        name = units.next().expect("a u64 is less than 1024 exbibytes");
     }
     format!("{:.2}{name}", bytes as f64 / unit as f64)
 }
@@ -120,7 +122,7 @@ fn human(bytes: u64) -> String {
 /// What a section is made of: the node, and who asks, if a client does.
 #[derive(Clone, Copy)]
 struct Asked<'a> {
-    node: &'a dyn NodeFacts,
+    node: NodeView<'a>,
     session: Option<&'a Session>,
     usage: &'a OnceCell<Usage>,
 }
@@ -128,7 +130,7 @@ struct Asked<'a> {
 impl<'a> Asked<'a> {
     /// What the system says of the process, asked once for all sections.
     fn usage(&self) -> &'a Usage {
-        self.usage.get_or_init(|| self.node.process().usage())
+        self.usage.get_or_init(|| self.node.front.env.process().usage())
     }
 }
 
@@ -161,7 +163,7 @@ const SECTIONS: [Section; 14] = [
 
 /// The sections asked for, or what is told without asking; each with its name and its fields.
 pub(crate) fn fields(
-    node: &dyn NodeFacts,
+    node: NodeView<'_>,
     session: Option<&Session>,
     names: &[&[u8]],
 ) -> Vec<(&'static str, Vec<Field>)> {
@@ -182,7 +184,7 @@ pub(crate) fn fields(
 }
 
 /// The same as text, as clients get it.
-pub(crate) fn sections(node: &dyn NodeFacts, session: Option<&Session>, names: &[&[u8]]) -> String {
+pub(crate) fn sections(node: NodeView<'_>, session: Option<&Session>, names: &[&[u8]]) -> String {
     let mut out = String::new();
     for (name, fields) in fields(node, session, names) {
         let separator = if out.is_empty() { "" } else { "\r\n" };

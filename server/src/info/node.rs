@@ -16,7 +16,7 @@ const NO_COMMIT: &str = "00000000";
 pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
     let (node, usage) = (asked.node, asked.usage());
     let config = node.config();
-    let (uptime, now_us) = (node.uptime_seconds(), node.wall_us());
+    let (uptime, now_us) = (node.uptime().as_secs(), node.wall_us());
     out.put("redis_version", REDIS_VERSION);
     out.put("redis_git_sha1", NO_COMMIT);
     out.put("redis_git_dirty", 0);
@@ -32,7 +32,10 @@ pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
     out.put("process_id", std::process::id());
     out.put("process_supervised", "no");
     // 40 digits that no other start has.
-    out.put("run_id", format!("{:024x}{:016x}", node.node_id(), node.incarnation()));
+    out.put(
+        "run_id",
+        format!("{:024x}{:016x}", node.replica.node_id(), node.replica.incarnation()),
+    );
     out.put("tcp_port", if config.port > 0 { config.port } else { config.tls.port });
     out.put("server_time_usec", now_us);
     out.put("uptime_in_seconds", uptime);
@@ -53,13 +56,13 @@ pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
 
 pub(super) fn clients(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) {
     let (all, holdings) = (node.connections(session), node.machine().holdings());
-    out.put("connected_clients", node.client_count());
+    out.put("connected_clients", node.front.clients.count());
     out.put("cluster_connections", 0);
     out.put("maxclients", node.config().maxclients);
     out.put("client_recent_max_input_buffer", all.input_max);
     out.put("client_recent_max_output_buffer", all.output_max);
     out.put("blocked_clients", node.blocked_count());
-    out.put("tracking_clients", node.tracking().client_count());
+    out.put("tracking_clients", node.front.tracking.client_count());
     out.put("pubsub_clients", all.subscribers);
     out.put("watching_clients", all.watching);
     out.put("clients_in_timeout_table", holdings.timed_requests);
@@ -125,11 +128,14 @@ pub(super) fn raft(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
         Role::Candidate => "candidate",
         Role::Learner => "learner",
     };
-    out.put("raft_node_id", node.node_id());
+    out.put("raft_node_id", node.replica.node_id());
     out.put("raft_role", role);
     out.put("raft_leader_id", status.leader_id());
     out.put("raft_term", status.term());
-    out.put("raft_lease", if node.has_lease() { "held" } else { "none" });
+    out.put(
+        "raft_lease",
+        if status.lease_index(node.front.env.clock()).is_some() { "held" } else { "none" },
+    );
     out.put("raft_commit_index", status.commit_index());
     out.put("raft_last_index", status.last_index());
     out.put("raft_applied_index", machine.applied_index());
@@ -144,7 +150,8 @@ pub(super) fn raft(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("raft_repairs", status.repairs());
     for KnownMember { id, host, port, votes } in status.members() {
         let votes = if votes { "yes" } else { "no" };
-        let link = if id == node.node_id() || status.is_connected(id) { "up" } else { "down" };
+        let link =
+            if id == node.replica.node_id() || status.is_connected(id) { "up" } else { "down" };
         let about = format!("peer={},link={link},votes={votes}", address(&host, port));
         out.put(format!("raft_member_{id}"), about);
     }

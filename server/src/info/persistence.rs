@@ -12,17 +12,19 @@ fn seconds(time: Option<Duration>) -> Value {
 }
 
 pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
-    let (status, saves) = (node.status(), &node.activity().saves);
-    let is_loading = !node.is_serving() || status.state_health() != StateHealth::Healthy;
-    let (rdb, is_durable) = (node.rdb_saves(), !node.config().persistence.is_off());
-    let since =
-        |began: Option<Duration>| seconds(began.map(|began| node.now().saturating_sub(began)));
+    let (status, saves) = (node.status(), &node.front.stats.activity.saves);
+    let is_loading =
+        !node.front.lifecycle.is_serving() || status.state_health() != StateHealth::Healthy;
+    let (rdb, is_durable) = (node.rdb_saves, !node.config().persistence.is_off());
+    let since = |began: Option<Duration>| {
+        seconds(began.map(|began| node.front.env.now().saturating_sub(began)))
+    };
     let outcome = if saves.has_failed { "err" } else { "ok" };
     out.put("loading", is_loading);
     out.put("async_loading", 0);
     if is_loading {
         // Clients wait this long before they ask again.
-        out.put("loading_start_time", node.wall_us() / 1_000_000 - node.uptime_seconds());
+        out.put("loading_start_time", node.wall_us() / 1_000_000 - node.uptime().as_secs());
         out.put("loading_eta_seconds", 1);
     }
     let (peak, last_peak) = saves.kept();
@@ -45,7 +47,7 @@ pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("rdb_last_load_keys_expired", expired);
     out.put("rdb_last_load_keys_loaded", loaded);
     out.put("aof_enabled", is_durable);
-    out.put("aof_rewrite_in_progress", is_durable && node.is_saving());
+    out.put("aof_rewrite_in_progress", is_durable && node.replica.is_saving());
     out.put("aof_rewrite_scheduled", 0);
     out.put("aof_last_rewrite_time_sec", seconds(saves.last_took));
     out.put("aof_current_rewrite_time_sec", since(saves.began.filter(|_| is_durable)));
@@ -61,8 +63,11 @@ pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("aof_pending_rewrite", 0);
     out.put("aof_buffer_length", 0);
     out.put("aof_pending_bio_fsync", 0);
-    out.put("aof_delayed_fsync", node.figures().delayed_syncs);
+    out.put("aof_delayed_fsync", node.front.stats.counters.delayed_syncs);
     out.put("log_bytes", status.log_bytes());
     out.put("snapshot_index", status.snapshot_index());
-    out.put("snapshot_step_usec_max", node.figures().snapshot_step_max.as_micros() as u64);
+    out.put(
+        "snapshot_step_usec_max",
+        node.front.stats.counters.snapshot_step_max.as_micros() as u64,
+    );
 }

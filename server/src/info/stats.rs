@@ -6,15 +6,15 @@ use super::eviction::Eviction;
 use super::{Asked, Fields, Value};
 
 pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
-    let figures = node.figures();
-    let (activity, machine) = (node.activity(), node.machine().statistics());
+    let counters = &node.front.stats.counters;
+    let (activity, machine) = (&node.front.stats.activity, node.machine().statistics());
     let (traffic, lookups) = (&activity.traffic, node.machine().lookups());
     let [ops, input, output] = activity.rates.each_ref().map(crate::stats::Rate::per_second);
     let zeros = |out: &mut Fields, names: &[&'static str]| {
         names.iter().for_each(|name| out.put(*name, 0));
     };
-    out.put("total_connections_received", figures.connections_received);
-    out.put("total_commands_processed", figures.commands_received);
+    out.put("total_connections_received", counters.connections_received);
+    out.put("total_commands_processed", counters.commands_received);
     out.put("instantaneous_ops_per_sec", ops.round() as u64);
     out.put("total_net_input_bytes", traffic.received.get());
     out.put("total_net_output_bytes", traffic.sent.get());
@@ -23,7 +23,7 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("instantaneous_output_kbps", Value::Float(output / 1024.0, 2));
     out.put("instantaneous_input_repl_kbps", Value::Float(0.0, 2));
     out.put("instantaneous_output_repl_kbps", Value::Float(0.0, 2));
-    out.put("rejected_connections", figures.connections_rejected);
+    out.put("rejected_connections", counters.connections_rejected);
     zeros(out, &["sync_full", "sync_partial_ok", "sync_partial_err"]);
     out.put("expired_subkeys", machine.expired_fields);
     out.put("expired_keys", machine.expired_keys);
@@ -34,7 +34,7 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("refused_out_of_memory", eviction.refused);
     out.put("evicted_lock_like_keys", eviction.evicted_lock_like_keys);
     out.put("refused_by_evict_protection", eviction.refused_protected);
-    out.put("evicted_clients", figures.evicted_clients);
+    out.put("evicted_clients", counters.evicted_clients);
     zeros(out, &["total_eviction_exceeded_time", "current_eviction_exceeded_time"]);
     out.put("keyspace_hits", lookups.hits);
     out.put("keyspace_misses", lookups.misses);
@@ -46,20 +46,20 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     zeros(out, &["slave_expires_tracked_keys", "active_defrag_hits", "active_defrag_misses"]);
     zeros(out, &["active_defrag_key_hits", "active_defrag_key_misses"]);
     zeros(out, &["total_active_defrag_time", "current_active_defrag_time"]);
-    let (keys, items) = node.tracking().table.size();
+    let (keys, items, prefixes) = node.front.tracking.size();
     out.put("tracking_total_keys", keys);
     out.put("tracking_total_items", items);
-    out.put("tracking_total_prefixes", node.tracking().prefixes.len());
+    out.put("tracking_total_prefixes", prefixes);
     zeros(out, &["unexpected_error_replies"]);
     out.put("total_error_replies", activity.commands.errors_in_all());
     zeros(out, &["dump_payload_sanitizations"]);
     out.put("total_reads_processed", traffic.reads.get());
     out.put("total_writes_processed", traffic.writes.get());
     zeros(out, &["io_threaded_reads_processed", "io_threaded_writes_processed"]);
-    out.put("client_query_buffer_limit_disconnections", figures.ended_by_query);
-    out.put("client_output_buffer_limit_disconnections", figures.ended_by_output);
+    out.put("client_query_buffer_limit_disconnections", counters.ended_by_query);
+    out.put("client_output_buffer_limit_disconnections", counters.ended_by_output);
     zeros(out, &["reply_buffer_shrinks", "reply_buffer_expands"]);
-    let refused = node.refusals();
+    let refused = node.front.stats.acl_log.counts();
     out.put("acl_access_denied_auth", refused.auth);
     out.put("acl_access_denied_cmd", refused.commands);
     out.put("acl_access_denied_key", refused.keys);
@@ -67,7 +67,7 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("total_requests_applied", machine.requests);
     out.put("requests_too_late", machine.too_late);
     out.put("contained_panics", machine.contained_panics);
-    out.put("scrub_rounds", figures.scrub_rounds);
+    out.put("scrub_rounds", counters.scrub_rounds);
 }
 
 pub(super) fn keyspace(Asked { node, .. }: Asked<'_>, out: &mut Fields) {

@@ -6,8 +6,8 @@ use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_replication::api::{KnownMember, Status};
 use steadfast_replication::types::Role;
 
+use super::NodeView;
 use crate::client::session::{Address, Ends, Session};
-use crate::commands::NodeFacts;
 use crate::config::{Announced, Config, address};
 
 /// A node as clients see it.
@@ -48,7 +48,7 @@ pub(crate) enum ReportedRole {
 }
 
 /// Returns the role that ROLE and INFO report. Every node is a master without replicas, unless [`Config::reports_replicas`].
-pub(crate) fn role(node: &dyn NodeFacts, session: Option<&Session>) -> ReportedRole {
+pub(crate) fn role(node: NodeView<'_>, session: Option<&Session>) -> ReportedRole {
     if !node.config().reports_replicas() {
         return ReportedRole::Master(Vec::new());
     }
@@ -80,12 +80,12 @@ fn named_leader(status: &Status, own: u64) -> u64 {
 }
 
 /// All nodes, the leader first, then by id. There is one that leads.
-pub(crate) fn nodes(node: &dyn NodeFacts, session: &Session) -> Vec<KnownNode> {
+pub(crate) fn nodes(node: NodeView<'_>, session: &Session) -> Vec<KnownNode> {
     nodes_for(node, Some(&session.ends))
 }
 
-fn nodes_for(node: &dyn NodeFacts, ends: Option<&Ends>) -> Vec<KnownNode> {
-    let (own, status) = (node.node_id(), node.status());
+fn nodes_for(node: NodeView<'_>, ends: Option<&Ends>) -> Vec<KnownNode> {
+    let (own, status) = (node.replica.node_id(), node.status());
     let leader = named_leader(status, own);
     let members = status.members();
     let others = members.iter().filter(|member| member.id != own);
@@ -109,7 +109,7 @@ fn nodes_for(node: &dyn NodeFacts, ends: Option<&Ends>) -> Vec<KnownNode> {
 }
 
 /// Where another node is: as it said, or else on its host, at the ports that this one has.
-fn place(node: &dyn NodeFacts, member: &KnownMember) -> Announced {
+fn place(node: NodeView<'_>, member: &KnownMember) -> Announced {
     let announced = node.machine().announced(member.id).and_then(Announced::parse);
     let config = node.config();
     let (port, tls_port) = (config.port, config.tls.port);
@@ -117,7 +117,7 @@ fn place(node: &dyn NodeFacts, member: &KnownMember) -> Announced {
 }
 
 /// Where the own node is: as it announces itself, or else where this very client has reached it.
-fn own_place(node: &dyn NodeFacts, ends: Option<&Ends>) -> Announced {
+fn own_place(node: NodeView<'_>, ends: Option<&Ends>) -> Announced {
     let config = node.config();
     Announced::parse(&config.announced()).unwrap_or_else(|| {
         let reached = ends.and_then(|ends| ends.own.as_ref()).and_then(Address::ip);
@@ -127,7 +127,7 @@ fn own_place(node: &dyn NodeFacts, ends: Option<&Ends>) -> Announced {
 }
 
 /// The name of a node in cluster answers: 40 hexadecimal digits that are the same on every node.
-pub(crate) fn cluster_name(node: &dyn NodeFacts, id: u64) -> String {
+pub(crate) fn cluster_name(node: NodeView<'_>, id: u64) -> String {
     // Ids fit into 8 digits: see `parse_cluster`.
     format!("{:032x}{id:08x}", node.machine().cluster_id())
 }

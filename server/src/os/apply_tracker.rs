@@ -17,8 +17,8 @@ use steadfast_core::acl::DEFAULT;
 use steadfast_core::entry::{By, Request, name};
 use steadfast_core::machine::StateMachine;
 
+use crate::ports::Observer;
 use crate::private_files::private_file;
-use crate::run::Observer;
 
 /// The name of the mapped file. It exists only during a replay, and after the process has died in one.
 pub(super) const FILE_NAME: &str = "replay-position";

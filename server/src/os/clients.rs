@@ -23,7 +23,7 @@ use super::tls::acceptor::{HANDSHAKE_MAX, Handshake};
 use super::tls::certificates::Credentials;
 use super::unix_socket::SocketFile;
 use crate::config::{TlsError, TlsSettings};
-use crate::event_loop::listeners::{Acceptor, Listeners, Renewal};
+use crate::ports::{Acceptor, Listeners, Renewal};
 
 /// The address of a client of the Unix socket.
 const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);

@@ -1,7 +1,6 @@
-//! Where apply puts what comes out of it for this node's clients: replies into their lines, messages into their output, and what ran into
-//! the figures. The time between two calls is what the command took that has run between them.
+//! Applies committed entries, and delivers their effects to this node's clients: replies, messages, invalidations and statistics.
+//! The time between two calls of the sink is the duration of the command that ran between them.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,29 +10,159 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Request;
-use steadfast_core::machine::Ran;
-use steadfast_core::machine::{Outcome, Sink, StateMachine};
-use steadfast_core::spec::{CommandSpec, flags};
+
+use steadfast_core::machine::{Outcome, Ran, Sink, StateMachine};
+use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::local::tracking::Touched;
 use steadfast_core::state::pubsub::Subscriber;
-use steadfast_core::txn::Handler;
-use steadfast_replication::ports::Clock;
 
-use super::blocked::{ENDS_WAITING, Waiting, begin_to_wait, end_waiting};
-use super::proposals::{Batches, Origin};
-use crate::client::Client;
-use crate::client::budget::Budget;
+use steadfast_core::txn::{Handler, Surroundings};
+use steadfast_replication::api::Intake;
+use steadfast_replication::types::{Checkpoint, Committed, is_checkpoint};
+
+use super::blocked::{Blocked, UNBLOCK_TICKET, is_cleanup};
+use super::{Origin, Proposals, Replica};
 use crate::client::session::Session;
+use crate::client::{Client, Clients, ExecPlan, ReplyTo};
 use crate::config::limits::OutputLimits;
+use crate::env::Env;
 use crate::errors;
-use crate::event_loop::auth::UserEvents;
-use crate::event_loop::{Executed, Owner, fill};
-use crate::run::Observer;
-use crate::stats::{Activity, Finished, Running};
-use crate::tracking::{Mail, Own, Tracking};
+use crate::lifecycle::FatalError;
+use crate::ports::Observer;
+use crate::stats::counters::Counters;
+use crate::stats::{Activity, EXEC, Finished, Running};
+use crate::tracking::{InvalidationContext, Own, Tracking};
 
-/// A transaction, as it is counted and shown.
-pub(crate) const EXEC: Running = Running { name: "EXEC", flags: flags!() };
+/// What applied entries have done to users, and so to their connections.
+#[derive(Debug, Default)]
+pub(crate) struct UserEvents {
+    /// Changed users, each with the log time of the change.
+    pub(crate) changed: Vec<(Changed, UnixMillis)>,
+    /// Users that `CLIENT KILL USER` named at another node.
+    pub(crate) disconnected: Vec<Vec<u8>>,
+    /// Whether any node ran `ACL LOAD`.
+    pub(crate) is_file_loaded: bool,
+}
+
+impl UserEvents {
+    /// The changes that an installed snapshot brings. It does not say when they happened, so each gets the earliest possible time.
+    pub(crate) fn between(before: &StateMachine, now: &StateMachine) -> Self {
+        let changed = now.users().changes_since(before.users()).into_iter();
+        let changed = changed.map(|changed| (changed, before.last_stamp().time)).collect();
+        Self { changed, ..Self::default() }
+    }
+}
+
+/// An applied transaction whose node-local commands have yet to run.
+pub(crate) struct AppliedTransaction {
+    pub(crate) to: ReplyTo,
+    pub(crate) plan: Box<ExecPlan>,
+    /// The replies of its logged commands.
+    pub(crate) replies: Vec<Reply<'static>>,
+    /// The index of its entry.
+    pub(crate) index: u64,
+}
+
+/// The parts of the frontend that applying entries uses. The others stay available to serve clients during a long script.
+pub(crate) struct ApplyContext<'a> {
+    pub(crate) env: &'a Env,
+    pub(crate) clients: &'a Clients,
+    pub(crate) activity: &'a mut Activity,
+    pub(crate) counters: &'a mut Counters,
+    pub(crate) tracking: &'a mut Tracking,
+}
+
+impl Replica {
+    /// Applies committed entries. Returns the denials for the ACL log, and what the entries did to users.
+    ///
+    /// # Errors
+    /// An entry cannot be applied, so the node must stop.
+    pub(crate) fn apply(
+        &mut self,
+        cx: ApplyContext<'_>,
+        surroundings: &mut dyn Surroundings,
+        entries: &[Committed],
+    ) -> Result<(Vec<Denial>, UserEvents), FatalError> {
+        let (budget, now, work) =
+            (cx.clients.budget(), cx.env.now(), self.machine.work_instructions());
+        self.prepare_machine(&cx);
+        let mut sink = ClientSink {
+            proposals: &mut self.proposals,
+            blocked: &mut self.blocked,
+            transactions: &mut self.transactions,
+            origin: self.raft.origin(),
+            observer: &*self.observer,
+            limits: cx.env.config().output_limits,
+            cx,
+            last_client: None,
+            now,
+            began: now,
+            first: None,
+            is_transaction: false,
+            index: 0,
+            denials: Vec::new(),
+            users: UserEvents::default(),
+            own: Own::default(),
+        };
+        let mut checkpoints = Vec::new();
+        for &Committed { index, term, ref payload, .. } in entries {
+            self.observer.applying(index);
+            (sink.index, sink.first) = (index, None);
+            let (began, expired) = (sink.now, self.machine.expired());
+            #[cfg(feature = "canaries")]
+            expire_by_local_clock(&mut self.machine, sink.cx.env);
+            let before = self.machine.last_stamp().time;
+            let applied = self.machine.apply(
+                index,
+                &self.observer.payload_to_apply(index, payload),
+                surroundings,
+                &mut sink,
+            );
+            applied.map_err(|source| FatalError::Apply { index, source })?;
+            assert_eq!(
+                self.machine.applied_index(),
+                index,
+                "the state is at the entry that it has applied"
+            );
+            if self.machine.expired() != expired {
+                sink.note_expiry(began);
+            }
+            budget.set_queue_bytes(sink.proposals.memory_bytes());
+            budget.grow_data(self.machine.stored_bytes());
+            self.observer.applied(index, term, payload, &self.machine);
+            if is_checkpoint(index, before, self.machine.last_stamp().time) {
+                checkpoints.push(Checkpoint { index, digest: self.machine.digest() });
+            }
+        }
+        checkpoints.into_iter().for_each(|own| self.raft.send(Intake::Checkpoint(own)));
+        let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
+        self.snapshots.note_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
+        Ok((sink.denials, sink.users))
+    }
+
+    /// Gives the state machine the node-local settings that it needs to apply entries.
+    fn prepare_machine(&mut self, cx: &ApplyContext<'_>) {
+        self.machine.hear_scripts(cx.activity.has_monitors());
+        self.machine.hear_touched(cx.tracking.is_on());
+        self.machine.limit_memory(cx.env.config().apply_bytes_max());
+        self.machine.limit_reads(cx.clients.budget().logged_read_bytes());
+        self.machine.lend_memory(cx.clients.budget().borrowed());
+    }
+
+    /// Takes the applied transactions whose node-local commands have yet to run.
+    pub(crate) fn take_transactions(&mut self) -> Vec<AppliedTransaction> {
+        std::mem::take(&mut self.transactions)
+    }
+}
+
+/// An injected bug: keys expire by this node's wall clock.
+#[cfg(feature = "canaries")]
+fn expire_by_local_clock(machine: &mut StateMachine, env: &Env) {
+    use steadfast_core::base::canary::{Canary, is_planted};
+    if is_planted(Canary::LocalClockExpiry) {
+        machine.expire_by_local_clock(UnixMillis(env.wall_ms()));
+    }
+}
 
 /// What a client is told of what became of its request.
 fn reply_of(outcome: Outcome<'_>) -> Reply<'_> {
@@ -44,49 +173,41 @@ fn reply_of(outcome: Outcome<'_>) -> Reply<'_> {
     }
 }
 
-/// Where apply puts the replies of this node's clients.
-pub(crate) struct Replies<'a, C> {
-    pub(crate) batches: &'a mut Batches<Owner>,
-    pub(crate) waiting: &'a mut Waiting,
-    pub(crate) origin: Origin,
-    pub(crate) stirred: &'a mut Vec<Rc<Client>>,
-    pub(crate) executed: &'a mut Vec<Executed>,
-    pub(crate) clients: &'a BTreeMap<u64, Rc<Client>>,
-    /// Whose command has run last: those of a pipeline follow on each other.
-    pub(crate) last_client: Option<&'a Rc<Client>>,
-    pub(crate) limits: OutputLimits,
-    pub(crate) clock: &'a C,
-    pub(crate) observer: &'a dyn Observer,
-    pub(crate) activity: &'a mut Activity,
-    /// Counts those who are told that nobody knows.
-    pub(crate) unknown: &'a mut u64,
+/// Receives the effects of applied entries for this node's clients.
+struct ClientSink<'a, 'c> {
+    proposals: &'a mut Proposals<ReplyTo>,
+    blocked: &'a mut Blocked,
+    transactions: &'a mut Vec<AppliedTransaction>,
+    origin: Origin,
+    observer: &'a dyn Observer,
+    limits: OutputLimits,
+    cx: ApplyContext<'c>,
+    /// The client of the last command. The commands of a pipeline follow each other, so this saves a lookup.
+    last_client: Option<&'c Rc<Client>>,
     /// When the clock was last read.
-    pub(crate) now: Duration,
-    /// When the request that runs began.
-    pub(crate) began: Duration,
-    /// When the first own batch of the entry began, if it has one.
-    pub(crate) first: Option<Duration>,
-    /// The next reply is that of a transaction.
-    pub(crate) is_transaction: bool,
-    /// The entry that is being applied.
-    pub(crate) index: u64,
-    pub(crate) denials: Vec<Denial>,
-    pub(crate) users: UserEvents,
-    pub(crate) tracking: &'a mut Tracking,
-    pub(crate) budget: &'a Budget,
-    /// What the client of the request that runs is told behind its reply, of copies that are old.
-    pub(crate) own: Own,
+    now: Duration,
+    /// When the running request began.
+    began: Duration,
+    /// When this node's first batch in the entry began, if there is one.
+    first: Option<Duration>,
+    /// Whether the next reply is that of a transaction.
+    is_transaction: bool,
+    /// The index of the entry that is being applied.
+    index: u64,
+    denials: Vec<Denial>,
+    users: UserEvents,
+    /// The invalidations that the client of the running request gets after its reply.
+    own: Own,
 }
 
-impl<C: Clock> Replies<'_, C> {
-    /// Keys have ended with an entry that began then: they do before its first command.
-    pub(crate) fn note_expiry(&mut self, began: Duration) {
-        let ended = self.first.unwrap_or_else(|| self.clock.monotonic());
-        self.activity.note_event("expire-cycle", ended.saturating_sub(began), ended);
+impl ClientSink<'_, '_> {
+    /// Records the time that expiring keys took in an entry. They expire before its first command.
+    fn note_expiry(&mut self, began: Duration) {
+        let ended = self.first.unwrap_or_else(|| self.cx.env.now());
+        self.cx.activity.note_event("expire-cycle", ended.saturating_sub(began), ended);
     }
 
-    /// A request has its reply, or waits for it: tells its client which of its copies are old, and keeps what it has read, if its reads
-    /// count.
+    /// Sends a request's invalidations to its own client, and records the keys that it has read if `reader` caches them.
     fn tell_own(&mut self, reader: Option<u64>) {
         if self.own.is_empty() {
             return;
@@ -97,50 +218,50 @@ impl<C: Clock> Replies<'_, C> {
         {
             letter.send(self.limits.pubsub, self.now);
         }
-        if let Some(reader) = reader.filter(|reader| self.tracking.has(*reader)) {
-            own.read.iter().for_each(|key| self.tracking.table.add(key, reader));
+        if let Some(reader) = reader {
+            self.cx.tracking.record_applied(reader, &own.read);
         }
     }
 
-    /// Answers the client if its reads count.
+    /// Sends the reply to a request. Returns the ID of its client if that caches what the request has read.
     fn answer(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) -> Option<u64> {
         let is_transaction = std::mem::take(&mut self.is_transaction);
         let began = std::mem::replace(&mut self.began, self.now);
-        let (client, ticket) = self.batches.settle(sequence, position)?;
-        let reader = client.line.borrow_mut().keeps_reads(ticket).then_some(client.id);
-        if client.may_wait.get() == Some(ticket) || ticket == ENDS_WAITING {
-            client.may_wait.set(None);
+        let to = self.proposals.settle(sequence, position)?;
+        let (client, ticket) = (&to.client, to.ticket);
+        let reader = client.replies.borrow_mut().keeps_reads(ticket).then_some(client.id);
+        if client.block_state.blocking_ticket() == Some(ticket) || ticket == UNBLOCK_TICKET {
+            client.block_state.unblock_from_keys();
         }
         let mut reply = reply_of(outcome);
         if let Reply::Array(applied) = &mut reply {
-            let plan = client.line.borrow_mut().take_plan(ticket);
+            let plan = client.replies.borrow_mut().take_plan(ticket);
             if let Some(plan) = plan {
-                let applied = std::mem::take(applied).into_iter().map(Reply::into_owned).collect();
-                let index = self.index;
-                self.executed.push(Executed { owner: (client, ticket), plan, applied, index });
+                let replies = std::mem::take(applied).into_iter().map(Reply::into_owned).collect();
+                self.transactions.push(AppliedTransaction { to, plan, replies, index: self.index });
                 return reader;
             }
         }
-        if is_transaction && ticket < ENDS_WAITING {
+        if is_transaction && !is_cleanup(ticket) {
             let took = self.now.saturating_sub(began);
             let Session { db, exec_name, .. } = *client.session.borrow();
             let finished =
                 Finished { command: EXEC, argv: &[&exec_name], db, took, has_failed: false };
-            self.activity.finish(&client, &finished, self.now, self.limits);
+            self.cx.activity.finish(client, &finished, self.now, self.limits);
         }
-        client.wrote_at.set(self.index);
-        fill(self.stirred, &client, ticket, &reply);
+        client.note_write(self.index);
+        to.send(self.cx.clients, &reply);
         reader
     }
 }
 
-impl<C: Clock> Sink for Replies<'_, C> {
+impl Sink for ClientSink<'_, '_> {
     fn wants(&self, node: u64, incarnation: u64) -> bool {
         node == self.origin.node && incarnation == self.origin.incarnation
     }
 
     fn begins(&mut self) {
-        self.now = self.clock.monotonic();
+        self.now = self.cx.env.now();
         self.began = self.now;
         self.first.get_or_insert(self.now);
     }
@@ -150,20 +271,20 @@ impl<C: Clock> Sink for Replies<'_, C> {
     }
 
     fn ran(&mut self, ran: &Ran<'_>) {
-        let began = std::mem::replace(&mut self.now, self.clock.monotonic());
+        let began = std::mem::replace(&mut self.now, self.cx.env.now());
         if let Some(error) = ran.error {
-            self.activity.commands.note_error(error);
+            self.cx.activity.commands.note_error(error);
         }
         let same = self.last_client.filter(|client| client.id == ran.client);
-        self.last_client = same.or_else(|| self.clients.get(&ran.client));
+        self.last_client = same.or_else(|| self.cx.clients.get(ran.client));
         let Some(client) = self.last_client else { return };
         let command = Running { name: ran.spec.name, flags: ran.spec.flags };
         let (argv, db, has_failed) = (ran.argv, ran.db, ran.error.is_some());
         let took = self.now.saturating_sub(began);
         let finished = Finished { command, argv, db, took, has_failed };
-        self.activity.finish(client, &finished, self.now, self.limits);
+        self.cx.activity.finish(client, &finished, self.now, self.limits);
         if !ran.script.is_empty() {
-            self.activity.report_script(ran.script, self.now, self.limits);
+            self.cx.activity.report_script(ran.script, self.now, self.limits);
         }
     }
 
@@ -172,12 +293,12 @@ impl<C: Clock> Sink for Replies<'_, C> {
     }
 
     fn recall_memory(&mut self, bytes: u64) -> u64 {
-        self.budget.grow_data(bytes);
-        self.budget.borrowed()
+        self.cx.clients.budget().grow_data(bytes);
+        self.cx.clients.budget().borrowed()
     }
 
     fn rolled_back(&mut self, error: &ReplyError) {
-        self.activity.commands.note_error(error);
+        self.cx.activity.commands.note_error(error);
     }
 
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
@@ -187,45 +308,43 @@ impl<C: Clock> Sink for Replies<'_, C> {
 
     fn blocked(&mut self, sequence: u64, position: u32) {
         let mut reader = None;
-        if let Some((client, ticket)) = self.batches.settle(sequence, position) {
-            reader = client.line.borrow().will_keep_reads(ticket).then_some(client.id);
-            begin_to_wait(self.waiting, (sequence, position), (client, ticket));
+        if let Some(to) = self.proposals.settle(sequence, position) {
+            reader = to.client.replies.borrow().will_keep_reads(to.ticket).then_some(to.client.id);
+            self.blocked.insert((sequence, position), to);
         }
         self.tell_own(reader); // it may end without an answer, and "nothing" is one that can grow old
     }
 
     fn failed(&mut self, spec: &'static CommandSpec<Handler>, error: &ReplyError) {
-        self.activity.commands.fail(spec.name, error);
+        self.cx.activity.commands.fail(spec.name, error);
     }
 
     fn served(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
         let mut reader = None;
-        if let Some((client, ticket)) = self.waiting.remove(&(sequence, position)) {
-            reader = client.line.borrow_mut().keeps_reads(ticket).then_some(client.id);
-            end_waiting(&client);
-            client.wrote_at.set(self.index);
-            fill(self.stirred, &client, ticket, &reply_of(outcome));
+        if let Some(to) = self.blocked.remove((sequence, position)) {
+            reader = to.client.replies.borrow_mut().keeps_reads(to.ticket).then_some(to.client.id);
+            to.client.note_write(self.index);
+            to.send(self.cx.clients, &reply_of(outcome));
         }
         self.tell_own(reader);
     }
 
     fn cut_off(&mut self, subscriber: Subscriber) {
-        if let Some(client) = self.clients.get(&subscriber.client) {
-            client.line.borrow_mut().miss_messages();
+        if let Some(client) = self.cx.clients.get(subscriber.client) {
+            client.replies.borrow_mut().miss_messages();
         }
     }
 
     fn message(&mut self, to: Subscriber, message: &Reply<'_>) {
-        if let Some(client) = self.clients.get(&to.client) {
+        if let Some(client) = self.cx.clients.get(to.client) {
             let protocol = client.session.borrow().protocol;
-            client.line.borrow_mut().push(protocol, message, self.limits.pubsub, self.now);
+            client.replies.borrow_mut().push(protocol, message, self.limits.pubsub, self.now);
         }
     }
 
     fn touched(&mut self, by: Option<u64>, touched: &Touched, state: &StateMachine) {
-        let (clients, node) = (self.clients, self.origin.node);
-        let mail = Mail { clients, state, node, limit: self.limits.pubsub, now: self.now };
-        self.own = self.tracking.hear(by, touched, &mail);
+        let cx = InvalidationContext { env: self.cx.env, clients: self.cx.clients, state };
+        self.own = self.cx.tracking.hear(by, touched, &cx);
     }
 
     fn denied(&mut self, denial: &Denial) {
@@ -245,11 +364,10 @@ impl<C: Clock> Sink for Replies<'_, C> {
     }
 
     fn passed(&mut self, sequence: u64) {
-        let stirred = &mut *self.stirred;
-        self.batches.passed(sequence, |(client, ticket)| {
+        self.proposals.passed(sequence, |to| {
             coverage::reached(Mark::ReplyLost);
-            *self.unknown += 1;
-            fill(stirred, &client, ticket, &Reply::Error(errors::reply_lost()));
+            self.cx.counters.unknown += 1;
+            to.send(self.cx.clients, &Reply::Error(errors::reply_lost()));
         });
     }
 }

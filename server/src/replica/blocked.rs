@@ -1,179 +1,199 @@
-//! Clients that wait for a key. That they wait, for what and for how long is part of the replicated state, and whoever feeds the key serves
-//! them there; this file keeps who is owed the reply, and sees to it that nobody waits in the state whose connection is gone.
+//! This node's clients that are blocked or subscribed in the replicated state.
 //!
-//! No further command of a connection is run while one of it may wait: it would overtake it.
+//! A blocked command and its deadline are part of the state, and the write that feeds its key serves it there, on every node. This module
+//! remembers who gets that reply. When a connection ends, it proposes requests that end the blocked command and the subscriptions, and
+//! repeats them until they are applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::base::canary::{Canary, is_planted};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Unblock};
-use steadfast_core::spec::wrong_arity;
-use steadfast_replication::ports::Clock;
+use steadfast_core::machine::StateMachine;
 
-use crate::client::{Client, Place};
+use super::Replica;
+use crate::client::block_state::RequestId;
+use crate::client::{Client, Clients, ExecPlan, Planned, ReplyTo, Slot};
+use crate::env::Env;
 use crate::errors;
-use crate::event_loop::{Owner, Shell, fill};
+use crate::frontend::Frontend;
+use crate::resp::Protocol;
 
-/// Who is owed the replies of requests that wait, by the place that they had: (sequence, position).
-pub(crate) type Waiting = BTreeMap<(u64, u32), Owner>;
+/// The tickets of the requests that end the blocked command and the subscriptions of a closed connection. They have no reply slot.
+pub(super) const UNBLOCK_TICKET: u64 = u64::MAX - 1;
+const UNSUBSCRIBE_TICKET: u64 = u64::MAX;
 
-/// Stands for the ticket of a request that ends what a connection waits for that is gone: it has no place in any line.
-pub(crate) const ENDS_WAITING: u64 = u64::MAX - 1;
+/// The commands that end all subscriptions of a client.
+const UNSUBSCRIBE_ALL: [&[u8]; 3] = [b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"];
 
-/// The state has said that a request waits. For a connection that is gone the end of that is on its way.
-pub(crate) fn begin_to_wait(waiting: &mut Waiting, place: (u64, u32), owner: Owner) {
-    let client = &owner.0;
-    if client.gone.get() {
-        return;
-    }
-    client.waits_at.set(Some(place));
-    client.session.borrow_mut().blocked = true;
-    client.line.borrow_mut().wake(); // its connection may have ended while this was not known
-    waiting.insert(place, owner);
+/// Whether a ticket belongs to a request that cleans up after a closed connection.
+pub(super) const fn is_cleanup(ticket: u64) -> bool {
+    ticket >= UNBLOCK_TICKET
 }
 
-/// What it waited for has come, or it has waited long enough.
-pub(crate) fn end_waiting(client: &Client) {
-    client.may_wait.set(None);
-    client.waits_at.set(None);
-    client.session.borrow_mut().blocked = false;
+/// The requests of this node that are blocked on keys.
+pub(super) struct Blocked {
+    requests: BTreeMap<RequestId, ReplyTo>,
+    /// When the state was last known to follow the log, and its applied index then.
+    followed: (Duration, u64),
 }
 
-/// What CLIENT UNBLOCK asks for: whom, and how.
-///
-/// # Errors
-/// Redis's own texts.
-pub(crate) fn unblock_asked(argv: &[&[u8]]) -> Result<(u64, Unblock), ReplyError> {
-    let how = match argv.get(3) {
-        None => Unblock::Timeout,
-        Some(word) if word.eq_ignore_ascii_case(b"TIMEOUT") => Unblock::Timeout,
-        Some(word) if word.eq_ignore_ascii_case(b"ERROR") => Unblock::Error,
-        Some(_) => {
-            let text = "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR";
-            return Err(ReplyError::fixed(text));
-        }
-    };
-    if argv.len() > 4 {
-        return Err(wrong_arity("client|unblock"));
-    }
-    let id = argv.get(2).and_then(|word| parse_int(word)).ok_or(ReplyError::NOT_AN_INTEGER)?;
-    Ok((u64::try_from(id).unwrap_or(0), how))
-}
-
-impl<C: Clock> Shell<C> {
-    /// CLIENT UNBLOCK: the state knows whether it waits, and may have served it meanwhile.
-    pub(crate) fn unblock(&mut self, client: &Rc<Client>, place: Place, argv: &[&[u8]]) {
-        let protocol = client.session.borrow().answers_in();
-        match unblock_asked(argv) {
-            Ok((target, how)) if self.unblock_awaiting(target, how) => {
-                client.line.borrow_mut().answer(protocol, &Reply::Int(1));
-            }
-            Ok((target, _)) if !self.clients.contains_key(&target) => {
-                client.line.borrow_mut().answer(protocol, &Reply::Int(0));
-            }
-            Ok((target, how)) => {
-                let id = client.id;
-                self.submit(client, place, |batch, latest| {
-                    entry::push_unblock(batch, id, latest, target, how);
-                });
-            }
-            Err(error) => client.line.borrow_mut().answer(protocol, &Reply::Error(error)),
-        }
+impl Blocked {
+    pub(super) const fn new(now: Duration) -> Self {
+        Self { requests: BTreeMap::new(), followed: (now, 0) }
     }
 
-    /// What CLIENT UNBLOCK has to say in the log as a part of a transaction: that ends what waits for a key. None if the client waits for
-    /// disks, is not here, or nothing right is asked: this node knows the answer.
-    pub(crate) fn unblocks_in_log(&self, argv: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
-        let [name, sub, ..] = argv else { return None };
-        if !name.eq_ignore_ascii_case(b"CLIENT") || !sub.eq_ignore_ascii_case(b"UNBLOCK") {
-            return None;
-        }
-        let (target, how) = unblock_asked(argv).ok()?;
-        let client = self.clients.get(&target).filter(|client| !client.awaits.get())?;
-        let how = if how == Unblock::Error { "ERROR" } else { "TIMEOUT" };
-        let words = ["CLIENT", "UNBLOCK", &client.id.to_string(), how];
-        Some(words.iter().map(|word| word.as_bytes().to_vec()).collect())
-    }
-
-    /// The same where the log has nothing to say.
-    pub(crate) fn unblock_here(&mut self, argv: &[&[u8]]) -> Reply<'static> {
-        let asked = unblock_asked(argv);
-        asked.map_or_else(Reply::Error, |(target, how)| {
-            Reply::Int(i64::from(self.unblock_awaiting(target, how)))
-        })
-    }
-
-    /// The connection is gone, or its node goes: what it waits for would be lost with it. While it is there it is owed the reply of what
-    /// serves it meanwhile.
-    pub(crate) fn stop_waiting(&mut self, client: &Rc<Client>) {
-        if client.gone.get()
-            && let Some(place) = client.waits_at.take()
-        {
-            self.waiting.remove(&place);
-        }
-        let (id, deadline) = (client.id, self.deadline());
-        self.batches.push(deadline, (Rc::clone(client), ENDS_WAITING), |open| {
-            entry::push_unblock(open, id, UnixMillis(u64::MAX), id, Unblock::Gone);
-        });
-        self.wakes.flush.notify_one();
-    }
-
-    /// A node that has not followed the log for a session knows nothing of those who wait and listen here, and the others have given them
-    /// up, or soon will: they are told so, and go elsewhere. Their connections end, and with them what they may still have in the state.
-    pub(crate) fn watch_silence(&mut self, now: Duration) {
-        let applied = self.machine.applied_index();
-        let is_led = self.status.leader_id() != 0;
-        let follows = applied >= self.status.commit_index() || applied != self.followed.1;
-        // A state that is being put in place says who waits: nobody has given this node up meanwhile, for it answers its leader.
-        if self.restore.is_some() || is_led && follows {
-            self.followed = (now, applied);
-        }
-        if now <= self.followed.0 + self.config.session_time() {
+    /// Records that the state machine has blocked a request. If its connection is gone, the request that unblocks it is on its way.
+    pub(super) fn insert(&mut self, request: RequestId, to: ReplyTo) {
+        if to.client.is_gone() {
             return;
         }
-        self.followed.0 = now;
-        self.disconnect_waiters_and_listeners(&errors::unknown_outcome());
+        to.client.block_state.block_on_keys(to.ticket, request);
+        to.client.replies.borrow_mut().wake(); // the connection may have seen its end before this was known
+        self.requests.insert(request, to);
+    }
+
+    /// Records that a request is no longer blocked, and returns who gets its reply.
+    pub(super) fn remove(&mut self, request: RequestId) -> Option<ReplyTo> {
+        self.requests.remove(&request).inspect(|to| to.client.block_state.unblock_from_keys())
     }
 
     /// Closes the connections of blocked clients, which get `error` first, of subscribers, and of clients that cache what they read.
-    pub(crate) fn disconnect_waiters_and_listeners(&mut self, error: &ReplyError) {
-        let unknown = Reply::Error(error.clone());
-        for (client, ticket) in self.waiting.values() {
-            client.line.borrow_mut().closing = true;
-            fill(&mut self.stirred, client, *ticket, &unknown);
+    pub(super) fn disconnect_all(&self, clients: &Clients, error: &ReplyError) {
+        let reply = Reply::Error(error.clone());
+        for to in self.requests.values() {
+            to.client.replies.borrow_mut().close_after_replies();
+            to.send(clients, &reply);
         }
-        for client in self.clients.values() {
-            let session = client.session.borrow();
-            let listens = client.subscriber.get() && !session.ends.at_sentinel;
-            if listens || session.tracking.is_some() {
-                client.line.borrow_mut().miss_messages();
+        for client in clients.iter() {
+            if client.is_replicated_subscriber() || client.session.borrow().tracking.is_some() {
+                client.replies.borrow_mut().miss_messages();
+            }
+        }
+    }
+}
+
+impl Replica {
+    /// The number of this node's clients that are blocked on keys.
+    pub(crate) fn blocked_count(&self) -> usize {
+        self.blocked.requests.len()
+    }
+
+    /// Runs RESET for a client that may have subscriptions: they end in the log, and then this node runs the rest.
+    pub(crate) fn reset_subscriber(
+        &mut self,
+        front: &mut Frontend,
+        client: &Rc<Client>,
+        protocol: Protocol,
+    ) {
+        let mut calls: Vec<Planned> = UNSUBSCRIBE_ALL.iter().map(|_| Planned::Logged).collect();
+        calls.push(Planned::Here(vec![b"RESET".to_vec()]));
+        let exec = Some(Box::new(ExecPlan { calls, answers_last: true }));
+        self.propose(front, client, Slot::Pending { protocol, exec }, |batch, latest| {
+            push_unsubscribe(batch, client.id, latest)
+        });
+        client.replies.borrow_mut().stall(); // later commands must find the connection reset
+    }
+
+    /// Ends the blocked command and the subscriptions of a client, because its connection has ended or the node shuts down.
+    pub(crate) fn clean_up_client(&mut self, env: &Env, client: &Rc<Client>) {
+        if client.block_state.blocking_ticket().is_some() {
+            self.propose_cleanup(env, ReplyTo::new(client, UNBLOCK_TICKET));
+        }
+        if client.is_replicated_subscriber() {
+            self.propose_cleanup(env, ReplyTo::new(client, UNSUBSCRIBE_TICKET));
+        }
+    }
+
+    /// Queues the cleanup request that the ticket of `to` stands for. A client that is still connected may be served before it applies.
+    pub(super) fn propose_cleanup(&mut self, env: &Env, to: ReplyTo) {
+        assert!(is_cleanup(to.ticket), "the ticket names the request");
+        let (id, unblocks) = (to.client.id, to.ticket == UNBLOCK_TICKET);
+        if unblocks
+            && to.client.is_gone()
+            && let Some(request) = to.client.block_state.blocked_request()
+        {
+            self.blocked.requests.remove(&request);
+        }
+        self.proposals.push(env.deadline(), to, |open| {
+            if unblocks {
+                entry::push_unblock(open, id, UnixMillis(u64::MAX), id, Unblock::Gone);
+            } else {
+                push_unsubscribe(open, id, UnixMillis(u64::MAX));
+            }
+        });
+        env.request_flush();
+    }
+
+    /// Cleans up after all clients at the start of a shutdown, if there is a leader. Subscribers get no further messages.
+    pub(crate) fn clean_up_all_clients(&mut self, front: &Frontend) {
+        for client in front.clients.iter() {
+            if client.is_subscriber() {
+                client.replies.borrow_mut().mute();
+            }
+            if self.status().leader_id() != 0 {
+                self.clean_up_client(&front.env, client);
             }
         }
     }
 
-    /// A snapshot was installed: of this node's requests that waited, or were on their way, the state says which wait now. The others
-    /// were served or ended by what went by unseen.
-    pub(crate) fn wait_as_restored(&mut self) {
-        let still = self.machine.waiting(self.origin.node, self.origin.incarnation);
-        let still: BTreeSet<(u64, u32)> = still.into_iter().collect();
-        for (sequence, position) in &still {
-            if let Some(owner) = self.batches.settle(*sequence, *position) {
-                begin_to_wait(&mut self.waiting, (*sequence, *position), owner);
+    /// Disconnects blocked clients, subscribers and caching clients if this node has not followed the log for a whole session. The other
+    /// nodes have dropped its blocked commands and subscriptions, or soon will.
+    pub(crate) fn check_session(&mut self, front: &Frontend, now: Duration) {
+        let applied = self.machine.applied_index();
+        let is_led = self.status().leader_id() != 0;
+        let follows = applied >= self.status().commit_index() || applied != self.blocked.followed.1;
+        // During a restore this node answers its leader, so its session does not expire.
+        if self.is_restoring() || is_led && follows {
+            self.blocked.followed = (now, applied);
+        }
+        if now <= self.blocked.followed.0 + front.env.config().session_time() {
+            return;
+        }
+        self.blocked.followed.0 = now;
+        self.blocked.disconnect_all(&front.clients, &errors::unknown_outcome());
+    }
+
+    /// Ends the connections of subscribers who missed messages because a snapshot took the place of the state `before`: at once, since the
+    /// confirmation of an UNSUBSCRIBE that is under way would tell that nothing is missing. Those at the sentinel's port missed nothing.
+    pub(super) fn close_subscribers(&self, clients: &Clients, before: &StateMachine) {
+        if is_planted(Canary::SubscribersKept) {
+            return;
+        }
+        for client in clients.iter().filter(|client| client.is_replicated_subscriber()) {
+            let who = clients.subscriber(client.id);
+            let had = !before.subscriptions_of(who).is_empty();
+
+            if had || !self.machine.subscriptions_of(who).is_empty() {
+                client.disconnect();
             }
         }
-        let lost = |place: &(u64, u32)| !still.contains(place);
-        let places: Vec<(u64, u32)> = self.waiting.keys().copied().filter(lost).collect();
-        for place in places {
-            let Some((client, ticket)) = self.waiting.remove(&place) else { continue };
+    }
+
+    /// Takes over from an installed snapshot which of this node's requests are blocked. The replies of the others are lost.
+    pub(super) fn restore_blocked(&mut self, clients: &Clients) {
+        let still: BTreeSet<RequestId> =
+            self.machine.waiting(self.node_id(), self.incarnation()).into_iter().collect();
+        for &(sequence, position) in &still {
+            if let Some(to) = self.proposals.settle(sequence, position) {
+                self.blocked.insert((sequence, position), to);
+            }
+        }
+        for (_, to) in self.blocked.requests.extract_if(.., |request, _| !still.contains(request)) {
             coverage::reached(Mark::ReplyLost);
-            end_waiting(&client);
-            fill(&mut self.stirred, &client, ticket, &Reply::Error(errors::reply_lost()));
+            to.client.block_state.unblock_from_keys();
+            to.send(clients, &Reply::Error(errors::reply_lost()));
         }
     }
+}
+
+fn push_unsubscribe(batch: &mut Vec<u8>, client: u64, latest: UnixMillis) {
+    let calls: Vec<(u16, Vec<Vec<u8>>)> =
+        UNSUBSCRIBE_ALL.iter().map(|name| (0, vec![name.to_vec()])).collect();
+    entry::push_transaction(batch, client, latest, &[], &calls);
 }

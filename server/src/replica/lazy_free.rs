@@ -1,35 +1,30 @@
-//! Frees what has been deleted: a step in each turn, and as long as something is left, one each millisecond. So no client waits for long,
-//! whoever shares the processor has his turn, and some 200 MB are freed in a second.
+//! Frees deleted values in steps, so that no client waits for long: one step per event loop iteration, and while more is left, one per
+//! millisecond (`event_loop/tasks.rs`).
 
 use std::rc::Rc;
-use std::time::Duration;
 
-use steadfast_replication::ports::Clock;
 use tokio::sync::Notify;
-use tokio::time::sleep;
 
-use crate::event_loop::{SharedShell, Shell};
+use super::Replica;
 
 /// So much is freed at a time, in keys: well below a millisecond (`server/bench/event_loop_stalls.py`).
 pub const KEYS_AT_ONCE: usize = 2048;
-/// Rest between two steps.
-const REST: Duration = Duration::from_millis(1);
 
-/// Goes on where a turn has left something.
-pub(crate) async fn go_on<C: Clock>(shell: SharedShell<C>, left: Rc<Notify>) {
-    loop {
-        left.notified().await;
-        while !shell.borrow_mut().machine.reclaim(KEYS_AT_ONCE) {
-            sleep(REST).await;
+impl Replica {
+    /// Frees some deleted values. Returns whether none are left.
+    pub(crate) fn free_step(&mut self) -> bool {
+        self.machine.reclaim(KEYS_AT_ONCE)
+    }
+
+    /// Frees some deleted values, and leaves the rest to the task that waits for [`Self::has_garbage`].
+    pub(crate) fn begin_freeing(&mut self) {
+        if !self.free_step() {
+            self.has_garbage.notify_one();
         }
     }
-}
 
-impl<C: Clock> Shell<C> {
-    /// One step.
-    pub(crate) fn reclaim(&mut self) {
-        if !self.machine.reclaim(KEYS_AT_ONCE) {
-            self.wakes.reclaim.notify_one();
-        }
+    /// Is notified when deleted values are left to be freed.
+    pub(crate) fn has_garbage(&self) -> Rc<Notify> {
+        Rc::clone(&self.has_garbage)
     }
 }

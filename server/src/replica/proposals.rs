@@ -1,7 +1,7 @@
 //! Requests on their way into the log: the open batch of this turn, and the numbered batches under way.
 //!
 //! A request is *waiting* while it has no number: it can still be refused, definitely not applied. Numbering binds
-//! its bytes to a sequence number for the incarnation's life (rule 1 of ARCHITECTURE.md): from then on only the state
+//! its bytes to a sequence number for the incarnation's life: from then on only the state
 //! machine can say what became of it. Generic over the owner of a request, so that the rules are tested without sockets.
 
 use std::collections::VecDeque;
@@ -18,9 +18,9 @@ const OPEN_BYTES_KEPT: usize = 8 * PARCEL_BYTES_MAX;
 /// The parts of a large request that share an allocation. It is large enough for the allocator to return it to the system when it is freed.
 const PARTS_PER_ALLOCATION: usize = 16;
 
-/// Batches under way and requests waiting for a number.
+/// Proposals under way and requests waiting for a number.
 #[derive(Debug)]
-pub(crate) struct Batches<O> {
+pub(crate) struct Proposals<O> {
     /// Encoded requests without a number, oldest first, from `start` on.
     open: Vec<u8>,
     start: usize,
@@ -60,26 +60,8 @@ pub(crate) struct Origin {
     pub(crate) incarnation: u64,
 }
 
-/// Clients of one node before their numbers run into those of the next.
-const CLIENTS_BITS: u32 = 40;
-/// Nodes before their clients' numbers repeat. Together they stay below 2^53, which is all that JavaScript counts exactly.
-const NODES: u64 = 1 << 13;
-
-impl Origin {
-    /// The id of the first client. Ids are told apart in the whole cluster, so that CLIENT KILL and UNBLOCK on another node meet nobody
-    /// instead of a stranger. Those of node 1, which is any node on its own, begin with 1.
-    pub(crate) const fn first_client(self) -> u64 {
-        ((self.node.wrapping_sub(1) % NODES) << CLIENTS_BITS) + 1
-    }
-
-    /// Whether an id is in the range of this node's clients.
-    pub(crate) const fn has_client(self, id: u64) -> bool {
-        id >> CLIENTS_BITS == self.first_client() >> CLIENTS_BITS
-    }
-}
-
-impl<O> Batches<O> {
-    pub(crate) const fn new() -> Self {
+impl<O> Proposals<O> {
+    pub(super) const fn new() -> Self {
         Self {
             open: Vec::new(),
             start: 0,
@@ -94,7 +76,7 @@ impl<O> Batches<O> {
     }
 
     /// Puts one request behind all others; `encode` appends its bytes.
-    pub(crate) fn push(&mut self, deadline: Duration, owner: O, encode: impl FnOnce(&mut Vec<u8>)) {
+    pub(super) fn push(&mut self, deadline: Duration, owner: O, encode: impl FnOnce(&mut Vec<u8>)) {
         let before = self.open.len();
         encode(&mut self.open);
         self.waiting.push_back(Waiting { bytes: self.open.len() - before, deadline, owner });
@@ -128,7 +110,7 @@ impl<O> Batches<O> {
     }
 
     /// The last number that was given; 0 before the first.
-    pub(crate) fn last_sequence(&self) -> u64 {
+    pub(super) fn last_sequence(&self) -> u64 {
         self.next_sequence - 1
     }
 
@@ -138,7 +120,7 @@ impl<O> Batches<O> {
     }
 
     /// Bytes of those parcels.
-    pub(crate) fn bytes_inflight(&self) -> usize {
+    pub(super) fn bytes_inflight(&self) -> usize {
         self.bytes_inflight
     }
 
@@ -155,7 +137,7 @@ impl<O> Batches<O> {
     /// Numbers waiting requests as one batch of at most one parcel, or, if the first request alone is larger than a
     /// parcel, as the parts of that one; hands the parcels to `emit`. Does nothing if none waits. `finish` may change each request
     /// for the last time.
-    pub(crate) fn number(
+    pub(super) fn number(
         &mut self,
         origin: Origin,
         finish: impl Fn(&mut [u8]),
@@ -186,6 +168,11 @@ impl<O> Batches<O> {
     /// each parcel would take time by its square.
     fn forget(&mut self, bytes: usize) {
         self.start += bytes;
+        assert_eq!(
+            self.waiting.is_empty(),
+            self.start == self.open.len(),
+            "the open buffer holds exactly the waiting requests"
+        );
         if self.start >= self.waiting_bytes() {
             self.open.drain(..std::mem::take(&mut self.start));
             self.open.shrink_to(OPEN_BYTES_KEPT.max(2 * self.open.len()));
@@ -193,7 +180,7 @@ impl<O> Batches<O> {
     }
 
     /// Numbers a request of this node itself, ahead of all that waits; nobody is owed its answer. Answers its last number.
-    pub(crate) fn number_own(
+    pub(super) fn number_own(
         &mut self,
         origin: Origin,
         encode: impl FnOnce(&mut Vec<u8>),
@@ -217,6 +204,10 @@ impl<O> Batches<O> {
         let pieces = bytes.div_ceil(PARCEL_BYTES_MAX).max(1);
         let Origin { node, incarnation } = origin;
         let (first, last_sequence) = (self.next_sequence, self.last_sequence() + pieces as u64);
+        assert!(
+            self.numbered.back().is_none_or(|batch| batch.last_sequence + 1 == first),
+            "sequence numbers have no gaps and are not reused"
+        );
         if pieces == 1 {
             emit(first, entry::encode_parcel(node, incarnation, first, Part::Whole, batch).into());
         } else {
@@ -246,7 +237,7 @@ impl<O> Batches<O> {
     }
 
     /// The owner of request `position` of the batch that parcel `sequence` ended, if it is still owed an answer.
-    pub(crate) fn settle(&mut self, sequence: u64, position: u32) -> Option<O> {
+    pub(super) fn settle(&mut self, sequence: u64, position: u32) -> Option<O> {
         let at = self.numbered.binary_search_by_key(&sequence, |b| b.last_sequence).ok()?;
         let batch = self.numbered.get_mut(at)?;
         batch.owners.get_mut(position as usize)?.take().map(|(_, owner)| owner)
@@ -254,20 +245,18 @@ impl<O> Batches<O> {
 
     /// The state machine has passed everything up to `sequence`: forgets those batches.
     /// Whoever is still owed an answer then (an install skipped the replies) is handed to `unanswered`.
-    pub(crate) fn passed(&mut self, sequence: u64, mut unanswered: impl FnMut(O)) {
+    pub(super) fn passed(&mut self, sequence: u64, mut unanswered: impl FnMut(O)) {
         self.passed = sequence;
-        while self.numbered.front().is_some_and(|batch| batch.last_sequence <= sequence) {
-            let Some(batch) = self.numbered.pop_front() else { return };
-            self.parcels_inflight -= batch.parcels;
-            self.bytes_inflight -= batch.bytes;
-            self.requests_inflight -= batch.owners.len();
+        while let Some(batch) = self.numbered.pop_front_if(|batch| batch.last_sequence <= sequence)
+        {
+            self.release(&batch);
             batch.owners.into_iter().flatten().for_each(|(_, owner)| unanswered(owner));
         }
     }
 
     /// Requests may wait less long from now on: nobody who waits already waits beyond `deadline`. So deadlines go on rising
     /// from the oldest request to the newest, which the queues of `refuse_waiting` and `give_up` rely on.
-    pub(crate) fn shorten(&mut self, deadline: Duration) {
+    pub(super) fn shorten(&mut self, deadline: Duration) {
         let numbered = self.numbered.iter_mut().flat_map(|batch| batch.owners.iter_mut().flatten());
         let all =
             numbered.map(|(own, _)| own).chain(self.waiting.iter_mut().map(|w| &mut w.deadline));
@@ -275,10 +264,9 @@ impl<O> Batches<O> {
     }
 
     /// Takes back requests that waited for a number until their deadline: they are definitely not applied.
-    pub(crate) fn refuse_waiting(&mut self, now: Duration, mut refused: impl FnMut(O)) {
+    pub(super) fn refuse_waiting(&mut self, now: Duration, mut refused: impl FnMut(O)) {
         let mut bytes = 0;
-        while self.waiting.front().is_some_and(|request| request.deadline <= now) {
-            let Some(request) = self.waiting.pop_front() else { break };
+        while let Some(request) = self.waiting.pop_front_if(|request| request.deadline <= now) {
             bytes += request.bytes;
             refused(request.owner);
         }
@@ -286,7 +274,7 @@ impl<O> Batches<O> {
     }
 
     /// Owners of numbered requests past their deadline: what became of them is unknown. The batches stay.
-    pub(crate) fn give_up(&mut self, now: Duration, mut unknown: impl FnMut(O)) {
+    pub(super) fn give_up(&mut self, now: Duration, mut unknown: impl FnMut(O)) {
         for batch in &mut self.numbered {
             while let Some(slot) = batch.owners.get_mut(batch.settled) {
                 if slot.as_ref().is_some_and(|(deadline, _)| *deadline > now) {
@@ -299,21 +287,37 @@ impl<O> Batches<O> {
             }
         }
         if is_planted(Canary::NumberRebound) {
-            let given_up = |batch: &Numbered<O>| batch.settled == batch.owners.len();
-            while self.numbered.back().is_some_and(given_up) {
-                let Some(last) = self.numbered.pop_back() else { return };
-                self.next_sequence = last.last_sequence + 1 - last.parcels as u64;
-                self.parcels_inflight -= last.parcels;
-                self.bytes_inflight -= last.bytes;
-                self.requests_inflight -= last.owners.len();
-            }
+            self.reuse_timed_out_numbers();
         }
     }
 
+    /// An injected bug: the sequence numbers of batches that have timed out are given to other requests.
+    fn reuse_timed_out_numbers(&mut self) {
+        while let Some(last) =
+            self.numbered.pop_back_if(|batch| batch.settled == batch.owners.len())
+        {
+            self.next_sequence = last.last_sequence + 1 - last.parcels as u64;
+            self.release(&last);
+        }
+    }
+
+    /// Stops counting a batch that was removed from `numbered`.
+    fn release(&mut self, batch: &Numbered<O>) {
+        self.parcels_inflight -= batch.parcels;
+        self.bytes_inflight -= batch.bytes;
+        self.requests_inflight -= batch.owners.len();
+        assert!(
+            !self.numbered.is_empty()
+                || (self.parcels_inflight, self.bytes_inflight, self.requests_inflight)
+                    == (0, 0, 0),
+            "only numbered batches are counted as in flight"
+        );
+    }
+
     /// Everyone owed an answer, for a node that stops: (waiting, numbered).
-    pub(crate) fn abandon(&mut self, mut refused: impl FnMut(O), unknown: impl FnMut(O)) {
-        self.forget(self.waiting_bytes());
+    pub(super) fn abandon(&mut self, mut refused: impl FnMut(O), unknown: impl FnMut(O)) {
         self.waiting.drain(..).for_each(|request| refused(request.owner));
+        self.forget(self.waiting_bytes());
         self.passed(u64::MAX, unknown);
     }
 }
@@ -324,28 +328,16 @@ mod tests {
 
     const ORIGIN: Origin = Origin { node: 1, incarnation: 1 };
 
-    /// Clients of a node on its own are numbered as Redis does it, and none has a number that another node gives, or that is not exact
-    /// as a double.
-    #[test]
-    fn clients_have_numbers_of_their_own() {
-        let first = |node| Origin { node, incarnation: 1 }.first_client();
-        assert_eq!((first(1), first(2)), (1, (1 << 40) + 1));
-        let nodes = (1..=NODES).map(first);
-        assert!(nodes.is_sorted_by(|one, next| next - one == 1 << CLIENTS_BITS));
-        assert!(first(NODES) + (1 << CLIENTS_BITS) <= (1 << 53) + 1);
-        assert_eq!(first(u64::from(u32::MAX)) >> CLIENTS_BITS, NODES - 2);
-    }
-
     fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
     }
 
-    fn push(batches: &mut Batches<u32>, deadline: u64, owner: u32, bytes: usize) {
+    fn push(batches: &mut Proposals<u32>, deadline: u64, owner: u32, bytes: usize) {
         batches.push(at(deadline), owner, |open| open.resize(open.len() + bytes, 7));
     }
 
     /// Numbers once; answers (sequence, bytes) of the parcels.
-    fn number(batches: &mut Batches<u32>) -> Vec<(u64, usize)> {
+    fn number(batches: &mut Proposals<u32>) -> Vec<(u64, usize)> {
         let mut parcels = Vec::new();
         batches.number(ORIGIN, |_| (), |sequence, op| parcels.push((sequence, op.len())));
         parcels
@@ -354,7 +346,7 @@ mod tests {
     /// A request without a number is refused at its deadline, one with a number becomes unknown, and each only once.
     #[test]
     fn deadlines_before_and_after_numbering() {
-        let mut batches = Batches::new();
+        let mut batches = Proposals::new();
         push(&mut batches, 1, 10, 8);
         push(&mut batches, 2, 11, 8);
         assert_eq!(number(&mut batches).len(), 1);
@@ -379,7 +371,7 @@ mod tests {
     /// A shorter time-out holds for those who wait already, so that none of the newer ones waits for an older one's deadline.
     #[test]
     fn a_shorter_time_out_holds_at_once() {
-        let mut batches = Batches::new();
+        let mut batches = Proposals::new();
         push(&mut batches, 10, 1, 8);
         number(&mut batches);
         push(&mut batches, 10, 2, 8);
@@ -396,7 +388,7 @@ mod tests {
     /// Many small requests share a parcel up to its bound; a larger one travels as parts with numbers of its own.
     #[test]
     fn parcels_are_bounded() {
-        let mut batches = Batches::new();
+        let mut batches = Proposals::new();
         push(&mut batches, 1, 1, PARCEL_BYTES_MAX - 10);
         push(&mut batches, 1, 2, 10);
         push(&mut batches, 1, 3, 1);
@@ -415,11 +407,11 @@ mod tests {
     #[test]
     fn a_backlog_is_not_moved_for_each_parcel() {
         const BYTES: usize = PARCEL_BYTES_MAX / 2 + 1;
-        let (mut batches, mut moved) = (Batches::new(), 0);
+        let (mut batches, mut moved) = (Proposals::new(), 0);
         for owner in 0..100_u8 {
             batches.push(at(1), owner, |open| open.resize(open.len() + BYTES, owner));
         }
-        let last = |batches: &Batches<u8>| batches.open.last().map(std::ptr::from_ref);
+        let last = |batches: &Proposals<u8>| batches.open.last().map(std::ptr::from_ref);
         for owner in 0..100 {
             let before = last(&batches);
             batches.number(ORIGIN, |_| (), |_, op| assert!(op.ends_with(&vec![owner; BYTES])));
@@ -434,8 +426,8 @@ mod tests {
     #[test]
     fn applied_parts_are_not_charged() {
         const GROUP_BYTES: usize = PARTS_PER_ALLOCATION * PARCEL_BYTES_MAX;
-        let mut batches = Batches::new();
-        let groups = |batches: &Batches<u32>| batches.memory_bytes() / GROUP_BYTES;
+        let mut batches = Proposals::new();
+        let groups = |batches: &Proposals<u32>| batches.memory_bytes() / GROUP_BYTES;
         push(&mut batches, 1, 1, 2 * GROUP_BYTES);
         assert_eq!(groups(&batches), 4);
         let sequences = number(&mut batches).into_iter().map(|(sequence, _)| sequence);
@@ -451,7 +443,7 @@ mod tests {
     /// After an install the state may have passed batches whose replies never came by.
     #[test]
     fn passed_without_reply_is_reported() {
-        let mut batches = Batches::new();
+        let mut batches = Proposals::new();
         push(&mut batches, 1, 1, 8);
         number(&mut batches);
         push(&mut batches, 1, 2, 8);

@@ -5,13 +5,11 @@
 use steadfast_core::acl::Part;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::start_config::CONFIGURE;
-use steadfast_replication::ports::Clock;
 
+use super::Replica;
 use crate::config::start_values::{StartKind, StartRecord, Values, subject, values_of};
-use crate::event_loop::Shell;
-
-const NOT_APPLIED: &str = "this node could not apply its settings and ACL users to the cluster, and must not serve with older ones. Nothing \
-                           was changed. Start it again; if its ACL users take megabytes, check that all nodes have free memory for them.";
+use crate::frontend::Frontend;
+use crate::lifecycle::FatalError;
 
 /// The progress of a node's CONFIGURE requests.
 #[derive(Debug, Default)]
@@ -26,148 +24,150 @@ pub(crate) struct Startup {
     has_saved: bool,
 }
 
-impl<C: Clock> Shell<C> {
-    /// Takes the next step of the start, or updates the start record. Does nothing while an earlier request is in flight.
-    pub(crate) fn advance_startup(&mut self) {
-        if self.serving && !self.startup.is_refresh_due {
-            return;
+impl Startup {
+    /// Takes the next step of the start, or updates the start record. Does nothing while an earlier request is in flight. Returns whether
+    /// the node has begun to serve all clients. A diverged node does so too: it must accept the RAFT commands that let its repair go on.
+    pub(crate) fn advance(&mut self, replica: &mut Replica, front: &mut Frontend) -> bool {
+        if front.lifecycle.has_started() && !self.is_refresh_due {
+            return false;
         }
-        let own = self.machine.gateway(self.origin.node);
-        let Some(own) = own.filter(|own| own.incarnation == self.origin.incarnation) else {
-            return;
-        };
-        if own.passed < self.startup.sequence || self.closing {
-            return;
+        if replica.own_gateway().is_none_or(|own| own.passed < self.sequence)
+            || front.lifecycle.is_closing()
+        {
+            return false;
         }
-        if self.serving {
-            return self.refresh_start_record();
+        if front.lifecycle.has_started() {
+            self.refresh_start_record(replica, front);
+            return false;
         }
-        self.observer.serving();
-        match self.startup.awaited_record.take() {
-            None if self.importer.is_some() => self.prepare_import(),
-            None => self.apply_stated(),
-            Some(record) if record == self.machine.start_record(self.origin.node) => {
-                self.begin_serving();
+        replica.observer.serving();
+        match self.awaited_record.take() {
+            None if front.lifecycle.is_importing() => self.prepare_import(replica, front),
+            None => self.apply_stated(replica, front),
+            Some(record) if record == replica.machine.start_record(replica.node_id()) => {
+                front.lifecycle.finish_start();
             }
-            Some(_) => self.stop(Err(NOT_APPLIED.to_owned())),
+            Some(_) => replica.stop(front, Err(FatalError::StartConfigNotApplied)),
         }
+        front.lifecycle.is_serving()
     }
 
-    /// Continues the start after the import of Redis's files has ended.
-    pub(crate) fn end_import(&mut self) {
-        (self.importer, self.serving) = (None, false);
-        self.advance_startup();
+    /// Logs that the node serves, with warnings about its settings, and reports that to the program that has started it.
+    pub(crate) fn announce_ready(replica: &Replica, front: &Frontend) {
+        let last_database = replica.machine.databases_in_use().last();
+        let warnings =
+            front.env.config().stated().warnings(&replicated_values(replica), last_database);
+        warnings.iter().for_each(|text| tracing::warn!("{text}"));
+        tracing::info!("Ready to accept connections tcp"); // Redis's words: scripts wait for them
+        front.env.process().report_ready();
     }
 
     /// Notes that a command has saved or loaded the config file or the ACL file. Otherwise the next start would take a saved file for a
     /// change, and would miss a change that takes the file back to its content at the last start.
-    pub(crate) fn note_files_synchronized(&mut self, has_saved: bool) {
-        if self.knows_users() && (self.config.file.is_some() || !self.config.aclfile.is_empty()) {
-            self.startup.is_refresh_due = true;
-            self.startup.has_saved |= has_saved;
-            self.advance_startup();
+    pub(crate) fn note_files_synchronized(
+        &mut self,
+        replica: &mut Replica,
+        front: &mut Frontend,
+        has_saved: bool,
+    ) {
+        if front.lifecycle.is_serving()
+            && (front.env.config().file.is_some() || !front.env.config().aclfile.is_empty())
+        {
+            self.is_refresh_due = true;
+            self.has_saved |= has_saved;
+            self.advance(replica, front);
         }
     }
 
     /// Applies the stated settings, because the import may need them (`databases`), and then serves the importer. An imported file may
     /// bring settings and users, which the flags must override afterwards, so the start record stays as it is until then.
-    fn prepare_import(&mut self) {
-        let previous = self.start_record_of(self.origin.node);
-        let (stated, kind) = (self.config.stated(), self.start_kind(previous.is_some()));
+    fn prepare_import(&mut self, replica: &mut Replica, front: &mut Frontend) {
+        let previous = start_record_of(replica, replica.node_id());
+        let (stated, kind) =
+            (front.env.config().stated(), start_kind(replica, front, previous.is_some()));
         let mut changes =
-            stated.changes(&kind, &previous.unwrap_or_default(), &self.replicated_values());
+            stated.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
         changes.retain(|name, _| Part::named(name.as_bytes()).is_none());
         // One request is enough: `databases` still differs after it if a higher database holds keys.
-        if changes.is_empty() || self.startup.sequence > 0 {
-            self.serving = true;
+        if changes.is_empty() || self.sequence > 0 {
+            front.lifecycle.finish_start();
         } else {
-            let record = self.machine.start_record(self.origin.node).to_vec();
-            self.propose_start_config(record, changes);
+            let record = replica.machine.start_record(replica.node_id()).to_vec();
+            self.propose_start_config(replica, record, changes);
         }
     }
 
-    fn apply_stated(&mut self) {
-        let (stated, previous) = (self.config.stated(), self.start_record_of(self.origin.node));
-        let kind = self.start_kind(previous.is_some());
+    fn apply_stated(&mut self, replica: &mut Replica, front: &mut Frontend) {
+        let (stated, previous) =
+            (front.env.config().stated(), start_record_of(replica, replica.node_id()));
+        let kind = start_kind(replica, front, previous.is_some());
         let is_recorded = match &previous {
             Some(previous) => previous == stated.record(),
-            None => self.config.members.is_empty() && stated.record().is_empty(),
+            None => front.env.config().members.is_empty() && stated.record().is_empty(),
         };
         let changes =
-            stated.changes(&kind, &previous.unwrap_or_default(), &self.replicated_values());
+            stated.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
         if changes.is_empty() && is_recorded {
-            return self.begin_serving();
+            return front.lifecycle.finish_start();
         }
         for name in changes.keys() {
             tracing::info!("setting {} as this node's flags and files state", subject(name));
         }
         if changes.contains_key(Part::DefaultPasswords.name())
-            && self.config.users.is_default_open()
+            && front.env.config().users.is_default_open()
         {
             tracing::warn!(
                 "removing the password of the user `default` on all nodes, because this node's flags and files state none"
             );
         }
-        let record = stated.record().encode(self.origin.incarnation);
-        self.startup.awaited_record = Some(record.clone());
-        self.propose_start_config(record, changes);
+        let record = stated.record().encode(replica.incarnation());
+        self.awaited_record = Some(record.clone());
+        self.propose_start_config(replica, record, changes);
     }
 
-    fn start_kind(&self, has_record: bool) -> StartKind {
-        if self.config.reapply_config {
-            StartKind::Reapply
-        } else if self.config.members.is_empty() || self.is_alone() {
-            StartKind::Single
-        } else if has_record {
-            StartKind::Restart
-        } else if self.config.join {
-            StartKind::Join
-        } else {
-            let nodes = self.machine.gateways().map(|(node, _)| node);
-            StartKind::Initial(nodes.filter_map(|node| self.start_record_of(node)).collect())
-        }
-    }
-
-    /// A diverged node gets here too: it refuses commands on its data, but must accept the RAFT commands that let its repair go on.
-    fn begin_serving(&mut self) {
-        self.serving = true;
-        self.rdb_saves.start_counting(&self.machine);
-        self.greet_early();
-        let last_database = self.machine.databases_in_use().last();
-        let warnings = self.config.stated().warnings(&self.replicated_values(), last_database);
-        warnings.iter().for_each(|text| tracing::warn!("{text}"));
-        tracing::info!("Ready to accept connections tcp"); // Redis's words: scripts wait for them
-        self.process.report_ready();
-    }
-
-    fn refresh_start_record(&mut self) {
-        self.startup.is_refresh_due = false;
-        let has_saved = std::mem::take(&mut self.startup.has_saved);
-        let stated = match self.config.read_stated_again() {
+    fn refresh_start_record(&mut self, replica: &mut Replica, front: &mut Frontend) {
+        self.is_refresh_due = false;
+        let has_saved = std::mem::take(&mut self.has_saved);
+        let stated = match front.env.reread_config_files() {
             Ok(stated) => stated,
             Err(why) => {
                 return tracing::warn!("this node could not start with its present files: {why}");
             }
         };
-        let previous = self.start_record_of(self.origin.node).unwrap_or_default();
-        let record = stated.refresh(previous.clone(), &self.replicated_values(), has_saved);
+        let previous = start_record_of(replica, replica.node_id()).unwrap_or_default();
+        let record = stated.refresh(previous.clone(), &replicated_values(replica), has_saved);
         if record != previous {
-            self.propose_start_config(record.encode(self.origin.incarnation), Values::new());
+            self.propose_start_config(replica, record.encode(replica.incarnation()), Values::new());
         }
     }
 
     /// The request has no deadline: the node waits for it as long as it takes, and its next registration cancels it.
-    fn propose_start_config(&mut self, record: Vec<u8>, changes: Values) {
+    fn propose_start_config(&mut self, replica: &mut Replica, record: Vec<u8>, changes: Values) {
         let pairs = changes.into_iter().flat_map(|(name, value)| [name.into(), value]);
         let words: Vec<Vec<u8>> = [CONFIGURE.to_vec(), record].into_iter().chain(pairs).collect();
-        self.startup.sequence = self.say_until(UnixMillis(u64::MAX), 0, &words);
+        self.sequence = replica.propose_internal_until(UnixMillis(u64::MAX), 0, &words);
     }
+}
 
-    fn start_record_of(&self, node: u64) -> Option<StartRecord> {
-        StartRecord::decode(self.machine.start_record(node))
+fn start_kind(replica: &Replica, front: &Frontend, has_record: bool) -> StartKind {
+    if front.env.config().reapply_config {
+        StartKind::Reapply
+    } else if front.env.config().members.is_empty() || replica.is_alone() {
+        StartKind::Single
+    } else if has_record {
+        StartKind::Restart
+    } else if front.env.config().join {
+        StartKind::Join
+    } else {
+        let nodes = replica.machine.gateways().map(|(node, _)| node);
+        StartKind::Initial(nodes.filter_map(|node| start_record_of(replica, node)).collect())
     }
+}
 
-    fn replicated_values(&self) -> Values {
-        values_of(self.machine.settings(), self.machine.users())
-    }
+fn start_record_of(replica: &Replica, node: u64) -> Option<StartRecord> {
+    StartRecord::decode(replica.machine.start_record(node))
+}
+
+fn replicated_values(replica: &Replica) -> Values {
+    values_of(replica.machine.settings(), replica.machine.users())
 }

@@ -1,8 +1,8 @@
-//! Commands that answer once something has come about that no key brings: WAIT and WAITAOF, once other nodes have on their disks what the
-//! connection wrote, and SAVE, once this node's state is written down. Nothing of it is replicated, and no other connection is held up.
+//! Commands that this node answers later, without blocking on a key: WAIT and WAITAOF, once the connection's writes are on enough disks,
+//! and SAVE and SYNC, once the state is saved. None of this is replicated, and no other connection is held up.
 //!
-//! Who has what, the leader knows. It is asked when somebody begins to wait, and again at each look while somebody does: what it says is
-//! never more than is true, but may be old.
+//! The leader knows how much of the log each member has. It is asked when a client begins to wait, and again at each timer tick while one
+//! waits. Its answer may be old, but never claims too much.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,17 +10,14 @@ use std::time::Duration;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::Unblock;
-use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::Fsync;
 
-use crate::client::{Client, Place};
-use crate::commands::NodeFacts;
+use super::{RdbSaves, Replica};
+use crate::client::{Client, ReplyTo, Slot};
+use crate::config::Config;
 use crate::errors;
-use crate::event_loop::{Owner, Shell, fill};
+use crate::frontend::Frontend;
 use crate::resp::Protocol;
-
-/// Stands for the entry of a write that may stand in none.
-const UNSURE: u64 = u64::MAX;
 
 /// What a command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,264 +48,255 @@ pub struct Disks {
     pub timeout: Duration,
 }
 
-/// Everybody who waits, and what is known.
+/// The deferred commands, and what the leader has reported.
 #[derive(Default)]
-pub(crate) struct Awaiting {
-    all: Vec<Waiter>,
-    /// The last question to the leader, and the last that was answered.
-    asked: u64,
-    answered: u64,
-    /// Each member, and up to which entry it has the log on its disk at least.
-    holders: Vec<(u64, u64)>,
+pub(crate) struct Waits {
+    waiters: Vec<Waiter>,
+    /// The number of the last query that the leader has answered.
+    answered_query: u64,
+    /// Each member, and an index up to which it has the log on its disk.
+    match_indexes: Vec<(u64, u64)>,
 }
 
 struct Waiter {
-    owner: Owner,
+    to: ReplyTo,
     awaited: Awaited,
-    /// None while earlier commands of its connection are under way.
+    /// `None` while earlier commands of the connection are in flight.
     began: Option<Began>,
-    /// CLIENT UNBLOCK was said.
+    /// Set by CLIENT UNBLOCK.
     unblocked: Option<Unblock>,
 }
 
 #[derive(Clone, Copy)]
 struct Began {
     at: Duration,
-    /// The last entry that it is about. For SAVE, the number of its save.
-    index: u64,
-    /// The first question whose answer counts.
-    question: u64,
+    /// The log index that must be on disk; `None` while a write of the client may still be applied. For SAVE, the number of the save;
+    /// `None` if another one was in progress.
+    target: Option<u64>,
+    /// The first query whose answer counts.
+    query: u64,
 }
 
-impl Awaiting {
-    /// The number of the next question to the leader.
-    pub(crate) fn next_question(&mut self) -> u64 {
-        self.asked += 1;
-        self.asked
-    }
-
-    /// Whether nobody waits.
+impl Waits {
     pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.waiters.is_empty()
     }
 
-    /// How many wait for disks.
+    /// The number of clients in WAIT or WAITAOF.
     pub(crate) fn blocked_count(&self) -> usize {
-        self.all.iter().filter(|one| one.awaited.is_of_disks()).count()
+        self.waiters.iter().filter(|waiter| waiter.awaited.is_of_disks()).count()
     }
 
-    /// The leader has said who has what.
-    pub(crate) fn told(&mut self, question: u64, holders: Vec<(u64, u64)>) {
-        if question >= self.answered {
-            (self.answered, self.holders) = (question, holders);
+    /// Takes the leader's answer to a query.
+    pub(crate) fn note_match_indexes(&mut self, query: u64, match_indexes: Vec<(u64, u64)>) {
+        if query >= self.answered_query {
+            (self.answered_query, self.match_indexes) = (query, match_indexes);
         }
     }
 
-    /// How many nodes besides `own` have everything up to `index`.
-    fn others(&self, own: u64, index: u64) -> i64 {
-        let has = |(id, held): &&(u64, u64)| *id != own && *held >= index.max(1);
-        self.holders.iter().filter(has).count() as i64
-    }
-}
-
-impl<C: Clock> Shell<C> {
-    /// A command of `client` waits. No further one of that connection is run until it is answered.
-    pub(crate) fn begin_to_await(
+    /// Defers a command that has just arrived, and stalls its connection until it is answered. [`Self::poll`] must follow.
+    ///
+    /// # Errors
+    /// This node cannot wait for that.
+    pub(crate) fn defer(
         &mut self,
+        config: &Config,
         client: &Rc<Client>,
         protocol: Protocol,
         awaited: Awaited,
+    ) -> Result<(), ReplyError> {
+        check_awaitable(config, awaited)?;
+        let mut replies = client.replies.borrow_mut();
+        let ticket = replies.reserve(Slot::Pending { protocol, exec: None });
+        replies.stall();
+        self.insert(ReplyTo::new(client, ticket), awaited);
+        Ok(())
+    }
+
+    /// Defers a command that has its reply slot. [`Self::poll`] must follow.
+    pub(crate) fn insert(&mut self, to: ReplyTo, awaited: Awaited) {
+        to.client.block_state.defer();
+        self.waiters.push(Waiter { to, awaited, began: None, unblocked: None });
+    }
+
+    /// Answers the commands that are done or have timed out. Queries the leader for those that have not asked yet, or for all if `repeats`.
+    pub(crate) fn poll(
+        &mut self,
+        replica: &mut Replica,
+        front: &Frontend,
+        saves: &mut RdbSaves,
+        repeats: bool,
     ) {
-        let mut line = client.line.borrow_mut();
-        if let Err(error) = self.check_awaitable(awaited) {
-            return line.answer(protocol, &Reply::Error(error));
-        }
-        let ticket = line.stand(Place::Batched { protocol, exec: None });
-        line.stalled = true;
-        drop(line);
-        self.await_at((Rc::clone(client), ticket), awaited);
-    }
-
-    /// A node without persistence can't wait for its own disk.
-    fn check_awaitable(&self, awaited: Awaited) -> Result<(), ReplyError> {
-        let needs_disk = matches!(awaited, Awaited::Disks(Disks { own: Some(true), .. }));
-        if needs_disk && self.config.persistence.is_off() {
-            Err(errors::NO_LOCAL_DISK)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// The same for a command that has its place.
-    pub(crate) fn await_at(&mut self, owner: Owner, awaited: Awaited) {
-        owner.0.awaits.set(true);
-        self.awaiting.all.push(Waiter { owner, awaited, began: None, unblocked: None });
-        self.look_at_awaited(false);
-    }
-
-    /// Answers those for whom it has come about, or who have waited long enough. Asks the leader for the others: `again` if they have
-    /// asked before.
-    pub(crate) fn look_at_awaited(&mut self, again: bool) {
-        if self.awaiting.all.is_empty() {
+        if self.waiters.is_empty() {
             return;
         }
-        let (mut all, mut asks) = (std::mem::take(&mut self.awaiting.all), false);
-        all.retain_mut(|one| {
-            let (client, ticket) = (Rc::clone(&one.owner.0), one.owner.1);
-            if client.gone.get() {
+        let (mut waiters, mut must_query) = (std::mem::take(&mut self.waiters), false);
+        waiters.retain_mut(|waiter| {
+            let (client, awaited) = (&waiter.to.client, waiter.awaited);
+            if client.is_gone() {
                 return false;
             }
-            if !client.line.borrow().heads_with(ticket) {
+            if !client.replies.borrow().heads_with(waiter.to.ticket) {
                 return true;
             }
-            if one.began.is_none() {
-                client.session.borrow_mut().blocked = one.awaited.is_of_disks();
-                client.line.borrow_mut().wake(); // its end may have been seen while others were owed their replies
+            let began =
+                waiter.began.get_or_insert_with(|| begin(replica, front, saves, client, awaited));
+            if awaited.is_of_disks() && began.target.is_none() {
+                began.target = last_write(replica, client);
             }
-            let mut began = one.began.unwrap_or_else(|| self.begun(&client, one.awaited));
-            if one.awaited.is_of_disks() && began.index == UNSURE {
-                began.index = self.written_by(&client);
-            }
-            one.began = Some(began);
-            let outcome = match (one.awaited, one.unblocked) {
+            let outcome = match (awaited, waiter.unblocked) {
                 (_, Some(Unblock::Error)) => Some(Reply::Error(errors::UNBLOCKED)),
-                // Under load one snapshot follows on the other, and there may be no moment without.
-                (Awaited::Dump, _) if self.has_dump_since(began.index) => Some(Reply::Ok),
-                (Awaited::Dump, _) => self.is_saved(began),
-                (Awaited::Save, _) if began.index == u64::MAX => {
-                    Some(Reply::Error(errors::SAVING_ALREADY))
+                (Awaited::Dump, _) => {
+                    began.target.and_then(|index| dump_outcome(replica, front, index))
                 }
-                (Awaited::Save, _) if self.closing => Some(Reply::Error(errors::shutting_down())),
-                (Awaited::Save, _) => self.rdb_saves.reply(began.index),
+                (Awaited::Save, _) => match began.target {
+                    None => Some(Reply::Error(errors::SAVING_ALREADY)),
+                    Some(_) if front.lifecycle.is_closing() => {
+                        Some(Reply::Error(errors::shutting_down()))
+                    }
+                    Some(number) => saves.reply(number),
+                },
                 (Awaited::Disks(disks), unblocked) => {
-                    self.are_on_disk(disks, began, unblocked.is_some())
+                    self.disks_outcome(replica, front, disks, *began, unblocked.is_some())
                 }
             };
             let Some(reply) = outcome else {
-                let is_first = began.question > self.awaiting.asked;
-                asks |= one.awaited.is_of_disks() && (again || is_first);
+                let is_first = began.query > replica.raft.last_query();
+                must_query |= awaited.is_of_disks() && (repeats || is_first);
                 return true;
             };
-            client.awaits.set(false);
-            client.session.borrow_mut().blocked = false;
-            if one.awaited == Awaited::Dump && reply == Reply::Ok {
-                self.promise_dump((client, ticket));
-                return false;
+            client.block_state.end_deferred();
+            if awaited == Awaited::Dump && reply == Reply::Ok {
+                replica.request_dump(front.env.config(), waiter.to.clone());
+            } else {
+                waiter.to.send(&front.clients, &reply);
             }
-            fill(&mut self.stirred, &client, ticket, &reply);
             false
         });
-        self.awaiting.all = all;
-        if asks {
-            self.ask_holders();
+        self.waiters = waiters;
+        if must_query {
+            replica.raft.query_match_indexes();
         }
     }
 
-    /// Has the leader say who has what.
-    pub(crate) fn ask_holders(&mut self) {
-        self.wish(|wishes| wishes.holders = true);
-    }
-
-    /// The turn of a command has come that waits.
-    fn begun(&mut self, client: &Client, awaited: Awaited) -> Began {
-        let index = match awaited {
-            Awaited::Disks(disks) => {
-                let (index, applied) = (self.written_by(client), self.machine.applied_index());
-                if disks.own == Some(true) && !self.is_synced(index) {
-                    self.wish(|wishes| wishes.sync = Some(applied));
-                }
-                index
-            }
-            Awaited::Save => self.begin_rdb_save().unwrap_or(u64::MAX),
-            Awaited::Dump if self.has_dump_since(self.machine.applied_index()) => {
-                self.machine.applied_index()
-            }
-            Awaited::Dump => {
-                self.save();
-                self.machine.applied_index()
-            }
-        };
-        Began { at: self.clock.monotonic(), index, question: self.awaiting.asked + 1 }
-    }
-
-    /// The last entry that something of a connection's stands in; `UNSURE` while nobody knows whether a part of it stands anywhere.
-    fn written_by(&self, client: &Client) -> u64 {
-        let own = self.machine.gateway(self.origin.node);
-        let own = own.filter(|own| own.incarnation == self.origin.incarnation);
-        if client.unsure.get() > own.map_or(0, |own| own.passed) {
-            return UNSURE;
-        }
-        if client.unsure.take() > 0 {
-            client.wrote_at.set(self.machine.applied_index());
-        }
-        client.wrote_at.get()
-    }
-
-    /// Whether the own disk has the log up to an entry that was applied here.
-    fn is_synced(&self, index: u64) -> bool {
-        let is_always = self.config.appendfsync == Fsync::Always;
-        index != UNSURE
-            && !self.config.persistence.is_off()
-            && (is_always || self.status.synced_index() >= index)
-    }
-
-    /// Whether the snapshot for a dump was saved; none while it is being written.
-    fn is_saved(&self, began: Began) -> Option<Reply<'static>> {
-        if self.closing {
-            return Some(Reply::Error(errors::shutting_down()));
-        }
-        if let Err(error) = self.check_state_health() {
-            return Some(Reply::Error(error));
-        }
-        if self.is_saving() {
-            return None;
-        }
-        // Not asked before: the one that was being saved may be there by now.
-        let is_saved = self.status.snapshot_index() >= began.index;
-        Some(if is_saved { Reply::Ok } else { Reply::Error(errors::NOT_SAVED) })
-    }
-
-    /// What WAIT and WAITAOF answer; none while they have reason to wait. Without a leader nobody can say more than is known already.
-    fn are_on_disk(&self, disks: Disks, began: Began, ends: bool) -> Option<Reply<'static>> {
-        let (own, others) = self.count_disks(began.index);
-        let waited = self.clock.monotonic().saturating_sub(began.at);
+    /// The reply to WAIT or WAITAOF; `None` while it has reason to wait. Without a leader, no more can be learned than is known already.
+    fn disks_outcome(
+        &self,
+        replica: &Replica,
+        front: &Frontend,
+        disks: Disks,
+        began: Began,
+        is_unblocked: bool,
+    ) -> Option<Reply<'static>> {
+        let config = front.env.config();
+        let (own, others) = self.count_disks(replica, config, began.target);
+        let waited = front.env.now().saturating_sub(began.at);
         let is_enough = others >= disks.others && (own || disks.own != Some(true));
-        let is_known =
-            self.awaiting.answered >= began.question || waited >= self.config.request_timeout();
+        let is_known = self.answered_query >= began.query || waited >= config.request_timeout();
         let is_over = !disks.timeout.is_zero() && waited >= disks.timeout;
-        let ends = ends || is_over || self.closing || is_enough && is_known;
+        let ends = is_unblocked || is_over || front.lifecycle.is_closing() || is_enough && is_known;
         ends.then(|| disks.reply(own, others))
     }
 
-    fn count_disks(&self, index: u64) -> (bool, i64) {
-        (self.is_synced(index), self.awaiting.others(self.origin.node, index))
+    /// Whether this node has the log up to `index` on its disk, and how many other nodes have.
+    fn count_disks(&self, replica: &Replica, config: &Config, index: Option<u64>) -> (bool, i64) {
+        let Some(index) = index else { return (false, 0) };
+        let has =
+            |(id, matched): &&(u64, u64)| *id != replica.node_id() && *matched >= index.max(1);
+        (is_synced(replica, config, index), self.match_indexes.iter().filter(has).count() as i64)
     }
 
-    /// What a command answers inside MULTI, where nobody waits: what is known.
-    pub(crate) fn known_now(&self, client: &Client, awaited: Awaited) -> Reply<'static> {
-        if let Err(error) = self.check_awaitable(awaited) {
-            return Reply::Error(error);
-        }
-        match awaited {
-            Awaited::Disks(disks) => {
-                let (own, others) = self.count_disks(self.written_by(client));
-                disks.reply(own, others)
-            }
-            Awaited::Save | Awaited::Dump => Reply::Error(errors::NOT_IN_MULTI),
-        }
+    /// The reply inside a transaction, where a command cannot wait.
+    pub(crate) fn reply_now(
+        &self,
+        replica: &Replica,
+        config: &Config,
+        client: &Client,
+        awaited: Awaited,
+    ) -> Result<Reply<'static>, ReplyError> {
+        check_awaitable(config, awaited)?;
+        let Awaited::Disks(disks) = awaited else { return Err(errors::NOT_IN_MULTI) };
+        let (own, others) = self.count_disks(replica, config, last_write(replica, client));
+        Ok(disks.reply(own, others))
     }
 
-    /// CLIENT UNBLOCK; false if that client waits for no disk.
-    pub(crate) fn unblock_awaiting(&mut self, target: u64, how: Unblock) -> bool {
-        let mut all = self.awaiting.all.iter_mut();
-        let waits = |one: &&mut Waiter| {
-            one.owner.0.id == target && one.awaited.is_of_disks() && one.began.is_some()
+    /// CLIENT UNBLOCK. Returns whether that client waits for disks; [`Self::poll`] then answers it.
+    pub(crate) fn unblock(&mut self, target: u64, how: Unblock) -> bool {
+        let waits = |waiter: &&mut Waiter| {
+            waiter.to.client.id == target && waiter.awaited.is_of_disks() && waiter.began.is_some()
         };
-        let Some(waiter) = all.find(waits) else { return false };
-        waiter.unblocked = Some(how);
-        self.look_at_awaited(false);
-        true
+        self.waiters.iter_mut().find(waits).map(|waiter| waiter.unblocked = Some(how)).is_some()
     }
+}
+
+/// A node without persistence can't wait for its own disk.
+fn check_awaitable(config: &Config, awaited: Awaited) -> Result<(), ReplyError> {
+    let needs_disk = matches!(awaited, Awaited::Disks(Disks { own: Some(true), .. }));
+    if needs_disk && config.persistence.is_off() { Err(errors::NO_LOCAL_DISK) } else { Ok(()) }
+}
+
+/// Starts what a command waits for, once it has reached the head of its reply queue.
+fn begin(
+    replica: &mut Replica,
+    front: &Frontend,
+    saves: &mut RdbSaves,
+    client: &Client,
+    awaited: Awaited,
+) -> Began {
+    if awaited.is_of_disks() {
+        client.block_state.block_on_disks();
+    }
+    client.replies.borrow_mut().wake(); // the connection may have seen its end while earlier replies were owed
+    let applied = replica.machine.applied_index();
+    let target = match awaited {
+        Awaited::Disks(disks) => {
+            let index = last_write(replica, client);
+            if disks.own == Some(true)
+                && !index.is_some_and(|index| is_synced(replica, front.env.config(), index))
+            {
+                replica.raft.request_sync(applied);
+            }
+            index
+        }
+        Awaited::Save => saves.request(replica, front).ok(),
+        Awaited::Dump => {
+            if !replica.has_dump_since(applied) {
+                replica.request_snapshot();
+            }
+            Some(applied)
+        }
+    };
+    Began { at: front.env.now(), target, query: replica.raft.last_query() + 1 }
+}
+
+fn last_write(replica: &Replica, client: &Client) -> Option<u64> {
+    client.last_write(replica.applied_sequence(), replica.machine.applied_index())
+}
+
+/// Whether this node's disk has the log up to an entry that it has applied.
+fn is_synced(replica: &Replica, config: &Config, index: u64) -> bool {
+    !config.persistence.is_off()
+        && (config.appendfsync == Fsync::Always || replica.status().synced_index() >= index)
+}
+
+/// Whether a snapshot that includes `index` was saved for a dump; `None` while one is being written.
+fn dump_outcome(replica: &Replica, front: &Frontend, index: u64) -> Option<Reply<'static>> {
+    // Under load one snapshot follows the other, so there may be no moment without one in progress.
+    if replica.has_dump_since(index) {
+        return Some(Reply::Ok);
+    }
+    if front.lifecycle.is_closing() {
+        return Some(Reply::Error(errors::shutting_down()));
+    }
+    if let Err(error) = replica.check_health() {
+        return Some(Reply::Error(error));
+    }
+    if replica.is_saving() {
+        return None;
+    }
+    // The index is read again, because the snapshot may have become durable meanwhile.
+    let is_saved = replica.status().snapshot_index() >= index;
+    Some(if is_saved { Reply::Ok } else { Reply::Error(errors::NOT_SAVED) })
 }
 
 impl Disks {

@@ -2,11 +2,14 @@
 //! node's own: each knows of its clients.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use steadfast_core::acl::{Context, Denied};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Now, UnixMillis};
+
+use crate::client::session::Session;
+use crate::config::Config;
 
 /// The longest key, user name and client description that an entry keeps.
 const TEXT_BYTES_MAX: usize = 2048;
@@ -19,9 +22,12 @@ const SPOKEN_MS: u64 = 60_000;
 /// Addresses that are remembered for that.
 const ADDRESSES_MAX: usize = 4096;
 
+/// Bytes of a name that somebody claims to have, in the log of the process.
+const NAME_BYTES_LOGGED: usize = 128;
+
 /// Why something was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
+pub(crate) enum Reason {
     /// A wrong password.
     Auth,
     /// What a user may not do.
@@ -41,17 +47,17 @@ impl Reason {
 
 /// Something that was refused.
 #[derive(Debug, Clone)]
-pub struct Refused {
+pub(crate) struct Refused {
     /// Why.
-    pub reason: Reason,
+    pub(crate) reason: Reason,
     /// Where the command stood.
-    pub context: Context,
+    pub(crate) context: Context,
     /// The name of the command, the key or the channel.
-    pub object: Vec<u8>,
+    pub(crate) object: Vec<u8>,
     /// Who was refused it, or who somebody wanted to be.
-    pub user: Vec<u8>,
+    pub(crate) user: Vec<u8>,
     /// The client's line of CLIENT LIST.
-    pub client: String,
+    pub(crate) client: String,
 }
 
 #[derive(Debug)]
@@ -65,20 +71,20 @@ struct Entry {
 
 /// How often each reason was met.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Refusals {
+pub(crate) struct Refusals {
     /// Wrong passwords.
-    pub auth: u64,
+    pub(crate) auth: u64,
     /// Commands.
-    pub commands: u64,
+    pub(crate) commands: u64,
     /// Keys.
-    pub keys: u64,
+    pub(crate) keys: u64,
     /// Channels.
-    pub channels: u64,
+    pub(crate) channels: u64,
 }
 
 /// See the file's head.
 #[derive(Debug, Default)]
-pub struct AclLog {
+pub(crate) struct AclLog {
     /// The latest one first.
     entries: VecDeque<Entry>,
     next_id: i64,
@@ -89,7 +95,7 @@ pub struct AclLog {
 
 impl AclLog {
     /// Notes a refusal, in `length` entries at the most.
-    pub fn note(&mut self, mut refused: Refused, now_ms: u64, length: usize) {
+    pub(crate) fn note(&mut self, mut refused: Refused, now_ms: u64, length: usize) {
         for text in [&mut refused.object, &mut refused.user] {
             text.truncate(TEXT_BYTES_MAX);
             text.shrink_to_fit();
@@ -131,7 +137,7 @@ impl AclLog {
     }
 
     /// A password from this address was wrong. Answers how often that was so since it was last told, if it is time to tell it again.
-    pub fn note_stranger(&mut self, address: IpAddr, now_ms: u64) -> Option<u64> {
+    pub(crate) fn note_stranger(&mut self, address: IpAddr, now_ms: u64) -> Option<u64> {
         if !self.strangers.contains_key(&address) && self.strangers.len() >= ADDRESSES_MAX {
             self.strangers.retain(|_, (told_ms, _)| now_ms.saturating_sub(*told_ms) < SPOKEN_MS);
             if self.strangers.len() >= ADDRESSES_MAX {
@@ -147,18 +153,43 @@ impl AclLog {
         Some(std::mem::take(since))
     }
 
+    /// Records a wrong password in the ACL log, and at most once a minute for each address in the log of this process. `client` describes the
+    /// connection.
+    pub(crate) fn note_wrong_password(
+        &mut self,
+        config: &Config,
+        session: &Session,
+        user: &[u8],
+        client: String,
+        now_ms: u64,
+    ) {
+        let context = if session.multi.is_some() { Context::Multi } else { Context::Toplevel };
+        let object = session.last_command.into();
+        let refused =
+            Refused { reason: Reason::Auth, context, object, user: user.to_vec(), client };
+        self.note(refused, now_ms, config.acllog_max_len);
+        let address = session.ends.client.ip();
+        let address = address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()); // by the Unix socket
+        if let Some(times) = self.note_stranger(address, now_ms) {
+            let user = user.get(..NAME_BYTES_LOGGED).unwrap_or(user).escape_ascii();
+            tracing::warn!(
+                "a wrong password, or a user that can't log in: `{user}`, from {address} ({times} times since this was last said of it)"
+            );
+        }
+    }
+
     /// How often each reason was met.
-    pub const fn counts(&self) -> Refusals {
+    pub(crate) const fn counts(&self) -> Refusals {
         self.counts
     }
 
     /// ACL LOG RESET.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 
     /// ACL LOG: the latest `count` entries.
-    pub fn show(&self, count: usize, now: Now) -> Reply<'static> {
+    pub(crate) fn show(&self, count: usize, now: Now) -> Reply<'static> {
         let text = |value: &str| Reply::bulk_owned(value);
         let shown = |entry: &Entry| {
             let refused = &entry.refused;

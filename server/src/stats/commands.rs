@@ -24,24 +24,24 @@ const OTHER_ERRORS: &str = "ERRORSTATS_OVERFLOW";
 
 /// Figures of one command.
 #[derive(Debug, Clone)]
-pub struct CommandFigures {
+pub(crate) struct CommandFigures {
     /// Its name in the table, in upper case.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// Times that it ran.
-    pub calls: u64,
+    pub(crate) calls: u64,
     /// How long it took, in nanoseconds.
-    pub nanos: u64,
+    pub(crate) nanos: u64,
     /// Times that it was refused before it ran.
-    pub rejected: u64,
+    pub(crate) rejected: u64,
     /// Times that it answered an error.
-    pub failed: u64,
+    pub(crate) failed: u64,
     /// How long it took each time, in nanoseconds. Empty while `latency-tracking` is off.
-    pub times: Option<Times>,
+    pub(crate) times: Option<Times>,
 }
 
 /// How often something took how long. Counted in a few instructions, and made a histogram when somebody asks.
 #[derive(Debug, Clone)]
-pub struct Times(Box<[u64]>);
+pub(crate) struct Times(Box<[u64]>);
 
 impl Times {
     fn new() -> Self {
@@ -71,7 +71,7 @@ impl Times {
 
 /// See the file's head.
 #[derive(Debug)]
-pub struct Commands {
+pub(crate) struct Commands {
     all: Vec<CommandFigures>,
     /// By a name's address. The same name may stand at several, so this is a hint: the name is compared.
     places: Box<[u8; PLACES]>,
@@ -94,19 +94,19 @@ impl Default for Commands {
 
 impl Commands {
     /// Figures of the commands that ran, or were refused, since they were counted anew; by name.
-    pub fn all(&self) -> Vec<&CommandFigures> {
+    pub(crate) fn all(&self) -> Vec<&CommandFigures> {
         let mut all: Vec<_> = self.all.iter().collect();
         all.sort_unstable_by_key(|figures| figures.name);
         all
     }
 
     /// Errors that were answered, by their first word.
-    pub fn errors(&self) -> impl Iterator<Item = (&str, u64)> {
+    pub(crate) fn errors(&self) -> impl Iterator<Item = (&str, u64)> {
         self.errors.iter().map(|(code, count)| (&**code, *count))
     }
 
     /// How many there were.
-    pub const fn errors_in_all(&self) -> u64 {
+    pub(crate) const fn errors_in_all(&self) -> u64 {
         self.errors_in_all
     }
 
@@ -188,14 +188,14 @@ impl Commands {
 
 impl CommandFigures {
     /// How long it took at the most in so many percent of all calls, in microseconds.
-    pub fn percentiles(&self, percents: &[f64]) -> Vec<f64> {
+    pub(crate) fn percentiles(&self, percents: &[f64]) -> Vec<f64> {
         let Some(times) = self.times.as_ref().map(Times::histogram) else { return Vec::new() };
         let micros = |percent: &f64| times.value_at_percentile(*percent) as f64 / 1000.0;
         percents.iter().map(micros).collect()
     }
 
     /// LATENCY HISTOGRAM: for each power of two that has some, in microseconds, how many calls took that long at the most.
-    pub fn distribution(&self) -> Vec<(u64, u64)> {
+    pub(crate) fn distribution(&self) -> Vec<(u64, u64)> {
         let Some(times) = self.times.as_ref().map(Times::histogram) else { return Vec::new() };
         let mut found: Vec<(u64, u64)> = Vec::new();
         let (mut bound, mut below) = (1024, 0);

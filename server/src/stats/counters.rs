@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 
-/// See the file's head.
+/// Event counts since the start or CONFIG RESETSTAT.
 #[derive(Debug)]
-pub struct Figures {
+pub(crate) struct Counters {
     pub(crate) started: Duration,
     /// The same on the wall clock, in milliseconds.
     pub(crate) started_ms: u64,
@@ -35,7 +35,6 @@ pub struct Figures {
     pub(crate) delayed_syncs: u64,
     /// When it was last logged that somebody speaks HTTP.
     http_logged: Option<Duration>,
-    seed: u64,
 }
 
 /// Who speaks HTTP is logged once in this time at the most: it may be tried without end.
@@ -44,7 +43,7 @@ const HTTP_LOGGED_EVERY: Duration = Duration::from_secs(60);
 /// Redis counts an `aof_delayed_fsync` when a sync has not finished after this time.
 const DELAYED_SYNC: Duration = Duration::from_secs(2);
 
-impl Figures {
+impl Counters {
     pub(crate) const fn new(started: Duration, started_ms: u64) -> Self {
         Self {
             started,
@@ -63,7 +62,6 @@ impl Figures {
             ended_by_output: 0,
             delayed_syncs: 0,
             http_logged: None,
-            seed: 0,
         }
     }
 
@@ -101,12 +99,6 @@ impl Figures {
             );
         }
     }
-
-    /// Another seed for each read that makes a random choice.
-    pub(crate) const fn read_seed(&mut self) -> u64 {
-        self.seed = self.seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        self.seed
-    }
 }
 
 #[cfg(test)]
@@ -116,7 +108,7 @@ mod tests {
     /// Only syncs of more than two seconds count, until CONFIG RESETSTAT.
     #[test]
     fn slow_syncs_are_counted() {
-        let mut counters = Figures::new(Duration::ZERO, 0);
+        let mut counters = Counters::new(Duration::ZERO, 0);
         for millis in [0, 2000, 2001, 9000] {
             counters.note_sync(Duration::from_millis(millis));
         }

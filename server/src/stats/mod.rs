@@ -1,10 +1,7 @@
-//! Statistics of this node: counters, command timing, the slow log, the latency monitor and the ACL log.
+//! Statistics of this node: counters, command timing, MONITOR, the slow log, the latency monitor and the ACL log. None of it is replicated,
+//! and no command's result depends on it.
 //!
-//! What this node does for its clients, in figures: for INFO, SLOWLOG, LATENCY, MONITOR and whoever measures. Nothing of it is part of the
-//! state, and no command goes by it.
-//!
-//! A clock is read once a command, at its end, which is where the next one of the same connection begins (`Shell::run_command`); what goes
-//! into the log is measured where it is applied (`replica/apply.rs`).
+//! Commands that this node answers itself are timed in `timing.rs`. Logged commands are timed where they are applied (`replica/apply.rs`).
 
 pub(crate) mod acl_log;
 mod commands;
@@ -31,39 +28,91 @@ pub(crate) use rates::{Rate, Traffic};
 pub(crate) use saves::Saves;
 pub(crate) use slowlog::Slowlog;
 
+use acl_log::AclLog;
+use counters::Counters;
 use script_log::ScriptLog;
 
 use crate::client::Client;
 use crate::config::Watching;
 use crate::config::limits::OutputLimits;
+use crate::env::Env;
 
-/// See the file's head.
+/// A transaction, as the statistics name it.
+pub(crate) const EXEC: Running = Running { name: "EXEC", flags: Flags::empty() };
+
+/// All statistics of a node. The fields are borrowed separately while entries are applied.
 #[derive(Debug)]
-pub struct Activity {
+pub(crate) struct Stats {
+    pub(crate) counters: Counters,
+    pub(crate) activity: Activity,
+    pub(crate) acl_log: AclLog,
+}
+
+impl Stats {
+    pub(crate) fn new(env: &Env) -> Self {
+        let (now, wall_ms) = (env.now(), env.wall_ms());
+        let mut activity = Activity::new(now, wall_ms, &env.config().watching);
+        activity.startup_bytes = env.process().usage().resident_bytes;
+        Self { counters: Counters::new(now, wall_ms), activity, acl_log: AclLog::default() }
+    }
+
+    /// Samples the rates, the peak of `used_bytes`, and the slowest sync of the log since the last call.
+    pub(crate) fn sample(&mut self, env: &Env, used_bytes: u64, now: Duration) {
+        let Self { counters, activity, .. } = self;
+        let counts = [
+            counters.commands_received,
+            activity.traffic.received.get(),
+            activity.traffic.sent.get(),
+        ];
+        activity.rates.iter_mut().zip(counts).for_each(|(rate, count)| rate.look(count, now));
+        activity.peak_bytes = activity.peak_bytes.max(used_bytes);
+        let synced = env.process().take_longest_sync();
+        counters.note_sync(synced);
+        activity.note_event("aof-fsync-always", synced, now);
+    }
+
+    /// Records a step of saving or restoring a snapshot, and returns its duration.
+    pub(crate) fn note_snapshot_step(&mut self, began: Duration, now: Duration) -> Duration {
+        let took = now.saturating_sub(began);
+        self.activity.note_event("snapshot-step", took, now);
+        self.counters.snapshot_step_max = self.counters.snapshot_step_max.max(took);
+        took
+    }
+
+    /// CONFIG RESETSTAT.
+    pub(crate) fn reset(&mut self, now: Duration) {
+        self.activity.reset(now);
+        self.counters.reset();
+    }
+}
+
+/// The commands that run on a node, and how long they take.
+#[derive(Debug)]
+pub(crate) struct Activity {
     /// By command and by error.
-    pub commands: Commands,
+    pub(crate) commands: Commands,
     /// SLOWLOG.
-    pub slowlog: Slowlog,
+    pub(crate) slowlog: Slowlog,
     /// LATENCY.
-    pub latency: Latency,
+    pub(crate) latency: Latency,
     /// What goes over clients' connections.
-    pub traffic: Rc<Traffic>,
+    pub(crate) traffic: Rc<Traffic>,
     /// Commands, and bytes in and out, in the last moments.
-    pub rates: [Rate; 3],
+    pub(crate) rates: [Rate; 3],
     /// Snapshots.
-    pub saves: Saves,
+    pub(crate) saves: Saves,
     /// The most that the state has taken.
-    pub peak_bytes: u64,
+    pub(crate) peak_bytes: u64,
     /// What the process had in memory when this node began.
-    pub startup_bytes: u64,
+    pub(crate) startup_bytes: u64,
     /// Connections that MONITOR was said on.
-    pub(crate) monitors: Vec<Rc<Client>>,
-    /// When the command that runs began, on the monotonic clock; or those before it, if they are timed elsewhere and so is this one.
-    pub(crate) began: Duration,
-    /// There were some.
-    pub(crate) is_behind: bool,
-    /// The command that runs, unless its end is somewhere else.
-    pub(crate) running: Option<Running>,
+    monitors: Vec<Rc<Client>>,
+    /// When the running command began, on the monotonic clock.
+    began: Duration,
+    /// Whether `began` is outdated, because commands that are timed elsewhere have run since.
+    is_behind: bool,
+    /// The running command, unless it is timed elsewhere.
+    running: Option<Running>,
     /// The wall clock less the monotonic one, in microseconds.
     wall_offset_us: u64,
     /// A command that takes fewer nanoseconds is of no interest but for its figures.
@@ -90,7 +139,7 @@ pub(crate) struct Finished<'a> {
 }
 
 impl Activity {
-    pub(crate) fn new(now: Duration, wall_ms: u64, watching: &Watching) -> Self {
+    fn new(now: Duration, wall_ms: u64, watching: &Watching) -> Self {
         let mut activity = Self {
             commands: Commands::default(),
             slowlog: Slowlog::default(),
@@ -129,7 +178,7 @@ impl Activity {
 
     /// Counts a command that has run; whether there is more to be noted of it.
     #[inline]
-    pub(crate) fn count(&mut self, name: &'static str, nanos: u64, has_failed: bool) -> bool {
+    fn count(&mut self, name: &'static str, nanos: u64, has_failed: bool) -> bool {
         self.commands.count(name, nanos, has_failed);
         nanos >= self.interest
     }
@@ -140,7 +189,7 @@ impl Activity {
     }
 
     /// The wall clock in microseconds, at a moment of the monotonic one.
-    pub fn wall_us(&self, now: Duration) -> u64 {
+    pub(crate) fn wall_us(&self, now: Duration) -> u64 {
         self.wall_offset_us + micros(now)
     }
 
@@ -160,7 +209,7 @@ impl Activity {
 
     /// Notes what there is to be noted of a command that is counted.
     #[cold]
-    pub(crate) fn look_closer(
+    fn look_closer(
         &mut self,
         client: &Client,
         finished: &Finished<'_>,
@@ -187,7 +236,7 @@ impl Activity {
     }
 
     /// Whether anybody wants to see the words of a command that took so long.
-    pub(crate) fn wants_words(&self, took: Duration) -> bool {
+    fn wants_words(&self, took: Duration) -> bool {
         nanos(took) >= self.interest
     }
 
@@ -223,7 +272,7 @@ impl Activity {
     }
 
     /// CONFIG RESETSTAT.
-    pub(crate) fn reset(&mut self, now: Duration) {
+    fn reset(&mut self, now: Duration) {
         self.commands.reset();
         self.traffic.reset();
         self.rates = [Rate::new(now); 3];
@@ -231,7 +280,7 @@ impl Activity {
 }
 
 /// Up to the longest that can be counted.
-pub(crate) const fn nanos(time: Duration) -> u64 {
+const fn nanos(time: Duration) -> u64 {
     time.as_secs().saturating_mul(1_000_000_000).saturating_add(time.subsec_nanos() as u64)
 }
 

@@ -25,7 +25,12 @@ fn quoted_bytes_max(argument: &[u8]) -> usize {
 }
 
 impl Activity {
-    /// MONITOR, and its end.
+    /// Whether any client runs MONITOR.
+    pub(crate) fn has_monitors(&self) -> bool {
+        !self.monitors.is_empty()
+    }
+
+    /// Begins or ends MONITOR for a client.
     pub(crate) fn monitor(&mut self, client: &Rc<Client>, begins: bool) {
         self.monitors.retain(|other| other.id != client.id);
         if begins {
@@ -69,7 +74,7 @@ impl Activity {
             bytes <= LINE_BYTES_UNCHECKED || monitor.account.claim(3 * bytes)
         };
         if !self.monitors.first().is_some_and(fits) {
-            return self.monitors.iter().for_each(|monitor| monitor.line.borrow_mut().evict());
+            return self.monitors.iter().for_each(|monitor| monitor.replies.borrow_mut().evict());
         }
         let at = self.wall_us(now);
         let (seconds, micros) = (at / 1_000_000, at % 1_000_000);
@@ -83,7 +88,7 @@ impl Activity {
         let limit = if normal == OutputLimit::default() { limits.pubsub } else { normal };
         for monitor in &self.monitors {
             let protocol = monitor.session.borrow().protocol;
-            monitor.line.borrow_mut().push(protocol, &line, limit, now);
+            monitor.replies.borrow_mut().push(protocol, &line, limit, now);
         }
     }
 }

@@ -9,15 +9,15 @@ const LOOKS: usize = 16;
 
 /// Counted by the connections themselves.
 #[derive(Debug, Default)]
-pub struct Traffic {
+pub(crate) struct Traffic {
     /// Bytes received.
-    pub received: Cell<u64>,
+    pub(crate) received: Cell<u64>,
     /// Bytes sent.
-    pub sent: Cell<u64>,
+    pub(crate) sent: Cell<u64>,
     /// Times that something was received.
-    pub reads: Cell<u64>,
+    pub(crate) reads: Cell<u64>,
     /// Times that something was sent.
-    pub writes: Cell<u64>,
+    pub(crate) writes: Cell<u64>,
 }
 
 impl Traffic {
@@ -42,7 +42,7 @@ impl Traffic {
 
 /// The mean of the last looks at something that is counted.
 #[derive(Debug, Clone, Copy)]
-pub struct Rate {
+pub(crate) struct Rate {
     looked: Duration,
     count: u64,
     looks: [f64; LOOKS],
@@ -66,7 +66,7 @@ impl Rate {
     }
 
     /// How many there are in a second.
-    pub fn per_second(&self) -> f64 {
+    pub(crate) fn per_second(&self) -> f64 {
         self.looks.iter().sum::<f64>() / LOOKS as f64
     }
 }

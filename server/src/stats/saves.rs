@@ -4,15 +4,15 @@ use std::time::Duration;
 
 /// See the file's head.
 #[derive(Debug, Default)]
-pub struct Saves {
+pub(crate) struct Saves {
     /// Times that a snapshot became durable.
-    pub count: u64,
+    pub(crate) count: u64,
     /// Whether the last one was not.
-    pub has_failed: bool,
+    pub(crate) has_failed: bool,
     /// How long the last durable one took.
-    pub last_took: Option<Duration>,
+    pub(crate) last_took: Option<Duration>,
     /// When the one under way began, on the monotonic clock.
-    pub began: Option<Duration>,
+    pub(crate) began: Option<Duration>,
     /// When the last one was durable, as replication publishes it.
     last_save_ms: u64,
     /// The most that the state kept for the one that was begun last, and for the one before it, because it changed before it was written:
@@ -33,7 +33,7 @@ impl Saves {
     }
 
     /// The most that it has kept for the one under way, and for the last one that has ended.
-    pub fn kept(&self) -> (u64, u64) {
+    pub(crate) fn kept(&self) -> (u64, u64) {
         if self.began.is_some() { (self.kept[0], self.kept[1]) } else { (0, self.kept[0]) }
     }
 

@@ -10,24 +10,24 @@ const NAME_BYTES_MAX: usize = 1024;
 
 /// One of them.
 #[derive(Debug, Clone)]
-pub struct SlowCommand {
+pub(crate) struct SlowCommand {
     /// Rises from 0.
-    pub id: u64,
+    pub(crate) id: u64,
     /// When it ended, in seconds since the Unix epoch.
-    pub second: u64,
+    pub(crate) second: u64,
     /// How long it took.
-    pub took: Duration,
+    pub(crate) took: Duration,
     /// Its words, shortened, without secrets.
-    pub words: Vec<Vec<u8>>,
+    pub(crate) words: Vec<Vec<u8>>,
     /// Where its client is.
-    pub client: String,
+    pub(crate) client: String,
     /// What that calls itself.
-    pub name: Vec<u8>,
+    pub(crate) name: Vec<u8>,
 }
 
 /// See the file's head.
 #[derive(Debug, Default)]
-pub struct Slowlog {
+pub(crate) struct Slowlog {
     /// The newest stands first.
     all: VecDeque<SlowCommand>,
     next: u64,
@@ -62,12 +62,12 @@ impl Slowlog {
     }
 
     /// The newest first.
-    pub fn all(&self) -> impl ExactSizeIterator<Item = &SlowCommand> {
+    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = &SlowCommand> {
         self.all.iter()
     }
 
     /// Forgets them.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.all.clear();
     }
 }

@@ -1,146 +1,141 @@
-//! Where commands are watched that this node answers by itself: how long each took, whether it failed, and who wants to see it. What goes
-//! through the log is watched where it is applied (`replica/apply.rs`).
+//! Times the commands that this node answers itself. The clock is read once per command, at its end, which is where the next command of
+//! the same connection begins. It is not read for a logged command, which is timed where it is applied (`replica/apply.rs`).
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
-use steadfast_replication::ports::Clock;
 
-use super::{Finished, Running, nanos};
+use super::{Activity, Finished, Running, nanos};
 use crate::client::packed::PackedCommands;
 use crate::client::{Client, WaitingRead};
-use crate::commands::known_name;
-use crate::event_loop::Shell;
-use crate::ports::Process;
+use crate::env::Env;
 
-/// A read that could not run when it came, and has run now.
+/// A read that could not run when it arrived, and has run now.
 pub(crate) struct LateRead {
     command: Running,
     db: usize,
-    argv: PackedCommands,
+    /// The arguments, if the slow log or a monitor needs them.
+    argv: Option<PackedCommands>,
     took: Duration,
     error: Option<ReplyError>,
 }
 
-impl<C: Clock> Shell<C> {
-    /// This is the process that the node runs in.
-    pub(crate) fn begin_as(&mut self, process: Rc<dyn Process>) {
-        self.activity.startup_bytes = process.usage().resident_bytes;
-        self.process = process;
-    }
-
-    /// Commands of a connection run now, one behind the other.
-    pub(crate) fn begin_commands(&mut self) {
-        self.end_rest();
-        self.activity.began = self.clock.monotonic();
-        self.activity.is_behind = false;
-    }
-
-    /// Runs one, or sends it on. The clock is read once, where it ends: there the next one begins. It is not read for what is timed where
-    /// it is applied, but before what comes next and is not.
+impl Activity {
+    /// Starts the timer for a run of commands from one connection.
     #[inline]
-    pub(crate) fn run_command(&mut self, client: &Rc<Client>, argv: &[&[u8]]) {
-        self.dispatch(client, argv);
-        let has_failed = client.line.borrow().error.is_some();
-        if has_failed {
-            self.note_error(client, argv);
+    pub(crate) fn begin_commands(&mut self, env: &Env) {
+        (self.began, self.is_behind) = (env.now(), false);
+    }
+
+    /// A recent reading of the monotonic clock: when the running command began, or the logged commands before it.
+    #[inline]
+    pub(crate) const fn began(&self) -> Duration {
+        self.began
+    }
+
+    /// Names the command that [`Self::end_command`] records.
+    #[inline]
+    pub(crate) const fn begin_command(&mut self, command: Running) {
+        self.running = Some(command);
+    }
+
+    /// Keeps [`Self::end_command`] from recording the running command, because it finishes later.
+    #[inline]
+    pub(crate) const fn leave_untimed(&mut self) {
+        self.running = None;
+    }
+
+    /// Restarts the timer if untimed commands have run since it was started.
+    #[inline]
+    pub(crate) fn catch_up(&mut self, env: &Env) {
+        if std::mem::take(&mut self.is_behind) {
+            self.began = env.now();
         }
-        let Some(command) = self.activity.running.take() else {
-            self.activity.is_behind = true;
+    }
+
+    /// Records the running command, unless it finishes later or was refused.
+    #[inline]
+    pub(crate) fn end_command(
+        &mut self,
+        env: &Env,
+        client: &Client,
+        argv: &[&[u8]],
+        has_failed: bool,
+    ) {
+        let Some(command) = self.running.take() else {
+            self.is_behind = true;
             return;
         };
-        self.catch_up(); // it was refused before it went anywhere
-        let now = self.clock.monotonic();
-        let began = std::mem::replace(&mut self.activity.began, now);
-        if self.activity.count(command.name, nanos(now).saturating_sub(nanos(began)), has_failed) {
+        self.catch_up(env); // for a write that failed before it was proposed
+        let now = env.now();
+        let began = std::mem::replace(&mut self.began, now);
+        if self.count(command.name, nanos(now).saturating_sub(nanos(began)), has_failed) {
             let (db, took) = (client.session.borrow().db, now.saturating_sub(began));
             let finished = Finished { command, argv, db, took, has_failed };
-            self.activity.look_closer(client, &finished, now, self.config.output_limits);
+            self.look_closer(client, &finished, now, env.config().output_limits);
         }
     }
 
-    /// A command begins that is timed here.
-    pub(crate) fn catch_up(&mut self) {
-        if std::mem::take(&mut self.activity.is_behind) {
-            self.activity.began = self.clock.monotonic();
+    /// Counts an error of the running command. If the command was refused before it began, `name` looks it up.
+    pub(crate) fn note_command_error(
+        &mut self,
+        error: &ReplyError,
+        name: impl FnOnce() -> Option<&'static str>,
+    ) {
+        match self.running {
+            Some(_) => self.commands.note_error(error),
+            None => self.refuse(name(), error),
         }
     }
 
-    /// A command was refused, or has failed.
-    #[cold]
-    fn note_error(&mut self, client: &Client, argv: &[&[u8]]) {
-        let Some(error) = client.line.borrow_mut().error.take() else { return };
-        match self.activity.running {
-            Some(_) => self.activity.commands.note_error(&error),
-            None => self.activity.refuse(known_name(argv), &error),
-        }
-    }
-
-    /// The same of a command of a transaction that the log has no part in.
+    /// Records a node-local command of a transaction.
     pub(crate) fn note_local(
         &mut self,
+        env: &Env,
         client: &Client,
         command: Running,
         argv: &[&[u8]],
         reply: &Reply<'_>,
     ) {
-        let now = self.clock.monotonic();
-        let took = now.saturating_sub(std::mem::replace(&mut self.activity.began, now));
+        let now = env.now();
+        let took = now.saturating_sub(std::mem::replace(&mut self.began, now));
         let has_failed = matches!(reply, Reply::Error(_));
         if let Reply::Error(error) = reply {
-            self.activity.commands.note_error(error);
+            self.commands.note_error(error);
         }
         let db = client.session.borrow().db;
         let finished = Finished { command, argv, db, took, has_failed };
-        self.activity.finish(client, &finished, now, self.config.output_limits);
+        self.finish(client, &finished, now, env.config().output_limits);
     }
 
-    /// What there is to note of a read that has waited; nothing of a WATCH, which counted when it came.
+    /// Measures a read that has waited. Returns `None` for WATCH, which was recorded when it arrived.
     pub(crate) fn late_read(
         &self,
+        env: &Env,
         read: &WaitingRead,
         argv: &[&[u8]],
         reply: &Reply<'_>,
         began: Duration,
     ) -> Option<LateRead> {
         let spec = commands::resolve(argv).ok().filter(|_| read.purpose.is_answered())?;
-        let took = self.clock.monotonic().saturating_sub(began);
-        let argv = if self.activity.wants_words(took) {
-            read.command.clone()
-        } else {
-            PackedCommands::default()
-        };
+        let took = env.now().saturating_sub(began);
+        let argv = self.wants_words(took).then(|| read.command.clone());
         let error = if let Reply::Error(error) = reply { Some(error.clone()) } else { None };
         let command = Running { name: spec.name, flags: spec.flags };
         Some(LateRead { command, db: read.db, argv, took, error })
     }
 
-    /// Notes it.
-    pub(crate) fn note_late(&mut self, client: &Client, read: &LateRead) {
+    /// Records a read that [`Self::late_read`] has measured.
+    pub(crate) fn note_late(&mut self, env: &Env, client: &Client, read: &LateRead) {
         if let Some(error) = &read.error {
-            self.activity.commands.note_error(error);
+            self.commands.note_error(error);
         }
-        let argv = read.argv.first();
+        let argv = read.argv.as_ref().map_or_else(Vec::new, PackedCommands::first);
         let LateRead { command, db, took, .. } = *read;
         let finished =
             Finished { command, argv: &argv, db, took, has_failed: read.error.is_some() };
-        self.activity.finish(client, &finished, self.clock.monotonic(), self.config.output_limits);
-    }
-
-    /// Looks at what is known by looks.
-    pub(crate) fn look_at_activity(&mut self, now: Duration) {
-        let (activity, status) = (&mut self.activity, &self.status);
-        let traffic = Rc::clone(&activity.traffic);
-        let counts = [self.figures.commands_received, traffic.received.get(), traffic.sent.get()];
-        activity.rates.iter_mut().zip(counts).for_each(|(rate, count)| rate.look(count, now));
-        activity.peak_bytes = activity.peak_bytes.max(self.machine.used_bytes());
-        let synced = self.process.take_longest_sync();
-        self.figures.note_sync(synced);
-        activity.note_event("aof-fsync-always", synced, now);
-        let is_saving = self.snapshot.is_some() || status.is_saving();
-        activity.saves.look(is_saving, status.last_save_ms(), now);
+        self.finish(client, &finished, env.now(), env.config().output_limits);
     }
 }

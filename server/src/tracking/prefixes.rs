@@ -9,7 +9,7 @@ pub(crate) type Changes = BTreeMap<Arc<[u8]>, Option<u64>>;
 
 /// See the file's head.
 #[derive(Debug, Default)]
-pub struct Prefixes {
+pub(crate) struct Prefixes {
     all: BTreeMap<Vec<u8>, Followers>,
     /// How many of them have each length.
     lengths: BTreeMap<usize, usize>,
@@ -25,7 +25,7 @@ struct Followers {
 
 impl Prefixes {
     /// How many there are.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.all.len()
     }
 

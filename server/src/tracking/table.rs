@@ -17,7 +17,7 @@ type Holders = BTreeMap<Arc<[u8]>, Vec<u64>>;
 
 /// See the file's head.
 #[derive(Debug, Default)]
-pub struct Table {
+pub(crate) struct Table {
     holders: Holders,
     /// Clients of all keys.
     items: usize,
@@ -96,7 +96,7 @@ impl Table {
     }
 
     /// Keys, and clients of all keys.
-    pub fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         (self.holders.len(), self.items)
     }
 }

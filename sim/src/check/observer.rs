@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::machine::StateMachine;
-use steadfast_server::run::Observer;
+use steadfast_server::ports::Observer;
 
 use super::corruption::{Corruptions, fake_gateways};
 use super::final_state::{self, Items};

@@ -103,7 +103,10 @@ impl Account {
     pub(crate) fn close(&self) {
         let budget = &self.budget;
         self.release_input(0);
-        budget.connection_bytes.set(budget.connection_bytes.get() - self.connection.get());
+        let others = budget.connection_bytes.get().checked_sub(self.connection.get());
+        budget
+            .connection_bytes
+            .set(others.expect("the cost of each open connection is part of the total"));
         for part in [&self.connection, &self.output, &self.session, &self.granted] {
             budget.recharge(part, 0);
         }
@@ -249,6 +252,11 @@ impl Account {
 
     pub(super) fn total(&self) -> usize {
         self.input() + self.output() + self.session.get()
+    }
+
+    /// All bytes that are charged to this account.
+    pub(super) fn charged(&self) -> usize {
+        self.total() + self.connection.get() + self.granted.get()
     }
 
     /// The output of a client that receives messages, or 0.

@@ -134,7 +134,7 @@ impl Budget {
     }
 
     /// Makes a client known, so that it can be woken or disconnected.
-    pub(crate) fn register(&self, client: &Rc<Client>) {
+    pub(super) fn register(&self, client: &Rc<Client>) {
         self.clients.borrow_mut().insert(client.id, Rc::downgrade(client));
     }
 
@@ -209,15 +209,15 @@ impl Budget {
         let waiters: Vec<_> =
             self.waiters.borrow().iter().filter_map(|id| self.waiter(*id)).collect();
         let (behind, waiters): (Vec<_>, Vec<_>) =
-            waiters.into_iter().partition(|(client, _)| client.line.borrow().unsent() > 0);
+            waiters.into_iter().partition(|(client, _)| client.replies.borrow().unsent() > 0);
         for (client, _) in
             behind.iter().filter(|(client, _)| !client.account.has_sent_since_asked())
         {
-            client.line.borrow_mut().evict(); // it does not read its replies, and the node cannot accept more from it
+            client.replies.borrow_mut().evict(); // it does not read its replies, and the node cannot accept more from it
             is_draining = true;
         }
         let is_held_up =
-            |client: &Client| client.account.is_held_up() || client.line.borrow().parked;
+            |client: &Client| client.account.is_held_up() || client.replies.borrow().is_parked();
         let holders =
             self.largest(|client| if is_held_up(client) { 0 } else { client.account.total() });
         let evictable: usize = holders.iter().map(|(bytes, _)| bytes).sum();
@@ -235,6 +235,14 @@ impl Budget {
             is_draining |= with_this <= evictable;
         }
         evict(holders, missing);
+    }
+
+    /// Whether the used memory equals the sum of all charges. It visits every client, so it is for debug assertions.
+    pub(crate) fn is_balanced(&self) -> bool {
+        let clients = self.clients.borrow();
+        let charged: usize =
+            clients.values().filter_map(Weak::upgrade).map(|client| client.account.charged()).sum();
+        self.used.get() == charged + self.queue_bytes.get() + self.tracking_bytes.get()
     }
 
     /// Whether a client whose request can wait gets memory now. `is_next` is set when no other client is ahead of it.
@@ -326,6 +334,7 @@ impl Budget {
     /// Sets one part of `used` to a new size.
     #[inline]
     fn recharge(&self, part: &Cell<usize>, bytes: usize) {
+        debug_assert!(part.get() <= self.used.get(), "each charge is part of the used memory");
         self.used.set(self.used.get() - part.replace(bytes) + bytes);
     }
 }
@@ -333,7 +342,7 @@ impl Budget {
 /// Ends a client's wait for memory.
 fn decide(client: &Client, verdict: Verdict) {
     client.account.decide(verdict);
-    client.line.borrow_mut().wake();
+    client.replies.borrow_mut().wake();
 }
 
 /// Disconnects clients, in the given order, until their sizes add up to `bytes`.
@@ -342,7 +351,7 @@ fn evict(clients: Vec<(usize, Rc<Client>)>, mut bytes: usize) {
         if bytes == 0 {
             return;
         }
-        client.line.borrow_mut().evict();
+        client.replies.borrow_mut().evict();
         bytes = bytes.saturating_sub(size);
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use steadfast_core::base::reply::Reply;
 
 use super::*;
-use crate::client::Place;
+use crate::client::Slot;
 use crate::client::session::{Ends, Session};
 use crate::resp::Protocol;
 
@@ -35,7 +35,7 @@ fn reserve(client: &Client, total: usize) -> Verdict {
 }
 
 fn is_evicted(client: &Client) -> bool {
-    client.line.borrow().evicted
+    client.replies.borrow().is_evicted()
 }
 
 /// Requests that grow at the same time cannot block each other: one finishes, and then the next.
@@ -97,13 +97,13 @@ fn growing_data_evict_clients() {
 fn replies_to_writes_displace_larger_outputs() {
     let (_budget, [slow, writer]) = budget(0);
     let reply = |client: &Client, bytes: usize| {
-        let mut line = client.line.borrow_mut();
-        let ticket = line.stand(Place::Batched { protocol: Protocol::Resp2, exec: None });
+        let mut line = client.replies.borrow_mut();
+        let ticket = line.reserve(Slot::Pending { protocol: Protocol::Resp2, exec: None });
         line.fill(ticket, &Reply::bulk_owned(vec![0; bytes]));
     };
     reply(&slow, 12 * MIB);
     reply(&writer, 5 * MIB);
     assert!(is_evicted(&slow) && !is_evicted(&writer));
     reply(&writer, 12 * MIB);
-    assert!(is_evicted(&writer) && writer.line.borrow().output.is_empty());
+    assert!(is_evicted(&writer) && writer.replies.borrow().output_bytes() == 0);
 }

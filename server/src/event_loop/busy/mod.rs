@@ -9,22 +9,21 @@ mod responder;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::ScriptEngine;
 use steadfast_core::txn::{RunningScript, ScriptMonitor, Surroundings};
 use steadfast_replication::api::Status;
-use steadfast_replication::ports::Clock;
 
 pub(crate) use responder::Responder;
 
-use super::Shell;
-use crate::client::Client;
-use crate::client::budget::Budget;
-use crate::config::Config;
+use crate::client::{Client, Clients};
+use crate::env::Env;
 use crate::errors;
-use crate::ports::Process;
+use crate::frontend::Frontend;
+use crate::lifecycle::Lifecycle;
 use crate::replica::sandbox::LuaSurroundings;
 use crate::stats::acl_log::AclLog;
 
@@ -40,18 +39,67 @@ pub(crate) trait Sockets {
     fn spawn_accepted(&self) -> Vec<Rc<Client>>;
 }
 
-/// The part of this module that outlives a script.
-#[derive(Default)]
-pub(crate) struct Busy {
+/// Runs scripts, and serves clients during long ones.
+pub(crate) struct Scripts {
+    sandbox: LuaSurroundings,
+    busy: Busy,
+}
+
+/// The state of the monitor that outlives a script.
+struct Busy {
+    node_id: u64,
+    /// The replica is borrowed during a script, so this is a handle of its own.
+    status: Arc<Status>,
     sockets: Option<Rc<dyn Sockets>>,
-    /// Set from the first time that the sockets were served until [`Shell::end_busy`].
+    /// Set from the first time that the sockets were served until [`Scripts::end_busy`].
     counts: Option<Counts>,
 }
 
-impl Busy {
+impl Scripts {
+    pub(crate) fn new(node_id: u64, status: Arc<Status>) -> Self {
+        Self {
+            sandbox: LuaSurroundings::new(),
+            busy: Busy { node_id, status, sockets: None, counts: None },
+        }
+    }
+
+    pub(crate) const fn sandbox(&self) -> &LuaSurroundings {
+        &self.sandbox
+    }
+
     /// Serves these sockets during long scripts.
-    pub(crate) fn new(sockets: Rc<dyn Sockets>) -> Self {
-        Self { sockets: Some(sockets), counts: None }
+    pub(crate) fn serve(&mut self, sockets: Rc<dyn Sockets>) {
+        self.busy.sockets = Some(sockets);
+    }
+
+    /// The surroundings in which the state machine runs scripts. Call [`Self::end_busy`] after using them.
+    pub(crate) const fn monitored<'a>(&'a mut self, node: NodeParts<'a>) -> Monitored<'a> {
+        Monitored {
+            lua: &mut self.sandbox,
+            monitor: Monitor { busy: &mut self.busy, node, timer: None, kill_error: None },
+        }
+    }
+
+    /// Takes over the connections and the statistics from the time in which scripts blocked the event loop.
+    #[inline]
+    pub(crate) fn end_busy(&mut self, front: &mut Frontend) {
+        if let Some(counts) = self.busy.counts.take() {
+            self.take_over(front, counts);
+        }
+    }
+
+    #[cold]
+    fn take_over(&self, front: &mut Frontend, counts: Counts) {
+        let sockets = self.busy.sockets.as_ref().expect("only serving sockets produces counts");
+        sockets.spawn_accepted().into_iter().for_each(|client| front.clients.insert(client));
+        let counters = &mut front.stats.counters;
+        counters.connections_received += counts.connections;
+        counters.connections_rejected += counts.rejected_connections;
+        counters.commands_received += counts.commands;
+        for ((command, code), count) in counts.errors {
+            let error = ReplyError::made(code);
+            (0..count).for_each(|_| front.stats.activity.refuse(command, &error));
+        }
     }
 }
 
@@ -65,19 +113,13 @@ struct Counts {
     errors: BTreeMap<(Option<&'static str>, Vec<u8>), u64>,
 }
 
-/// The fields of the shell that are available while a script runs.
+/// The parts of the node that are available while a script runs.
 pub(crate) struct NodeParts<'a> {
-    pub(crate) id: u64,
-    pub(crate) config: &'a Config,
-    pub(crate) status: &'a Status,
-    pub(crate) budget: &'a Rc<Budget>,
-    pub(crate) process: &'a dyn Process,
+    pub(crate) env: &'a Env,
+    pub(crate) lifecycle: &'a Lifecycle,
+    pub(crate) clients: &'a Clients,
     pub(crate) acl_log: &'a mut AclLog,
-    pub(crate) next_client: &'a mut u64,
-    pub(crate) client_count: usize,
-    pub(crate) is_serving: bool,
-    pub(crate) is_closing: bool,
-    /// The digest of the ACL users when the shell last disconnected the clients that had lost their permissions.
+    /// The digest of the ACL users when the event loop last disconnected the clients that had lost their permissions.
     pub(crate) users_digest: u128,
     /// The client whose read-only script runs outside the log; `None` while log entries are applied.
     pub(crate) reading_client: Option<u64>,
@@ -89,55 +131,20 @@ impl NodeParts<'_> {
     }
 }
 
-/// Builds a [`Monitored`] from the fields of a shell. A method could not leave the state machine free to be borrowed.
-macro_rules! monitored {
-    ($shell:ident, $reading_client:expr) => {
-        $crate::event_loop::busy::Monitored::new(
-            &mut $shell.surroundings,
-            &mut $shell.busy,
-            &$shell.clock,
-            $crate::event_loop::busy::NodeParts {
-                id: $shell.origin.node,
-                config: &$shell.config,
-                status: &$shell.status,
-                budget: &$shell.budget,
-                process: &*$shell.process,
-                acl_log: &mut $shell.acl_log,
-                next_client: &mut $shell.next_client,
-                client_count: $shell.clients.len(),
-                is_serving: $shell.serving && $shell.importer.is_none(),
-                is_closing: $shell.closing,
-                users_digest: $shell.machine.users().digest(),
-                reading_client: $reading_client,
-            },
-        )
-    };
-}
-pub(crate) use monitored;
-
-/// Runs scripts, and serves clients during long ones. Call [`Shell::end_busy`] after using it.
-pub(crate) struct Monitored<'a, C> {
+/// The Lua engine, with a monitor that serves clients during long scripts.
+pub(crate) struct Monitored<'a> {
     lua: &'a mut LuaSurroundings,
-    monitor: Monitor<'a, C>,
+    monitor: Monitor<'a>,
 }
 
-impl<'a, C> Monitored<'a, C> {
-    pub(crate) const fn new(
-        lua: &'a mut LuaSurroundings,
-        busy: &'a mut Busy,
-        clock: &'a C,
-        node: NodeParts<'a>,
-    ) -> Self {
-        Self { lua, monitor: Monitor { busy, clock, node, timer: None, kill_error: None } }
-    }
-
+impl Monitored<'_> {
     /// The error with which a read-only script was killed, if it was.
     pub(crate) fn into_kill_error(self) -> Option<ReplyError> {
         self.monitor.kill_error
     }
 }
 
-impl<C: Clock> Surroundings for Monitored<'_, C> {
+impl Surroundings for Monitored<'_> {
     fn contain(
         &mut self,
         work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
@@ -147,9 +154,9 @@ impl<C: Clock> Surroundings for Monitored<'_, C> {
     }
 }
 
-struct Monitor<'a, C> {
+struct Monitor<'a> {
     busy: &'a mut Busy,
-    clock: &'a C,
+
     node: NodeParts<'a>,
     /// Starts at the first metering point of a command, so that short scripts do not read the clock.
     timer: Option<Timer>,
@@ -162,9 +169,9 @@ struct Timer {
     next_service: Option<Duration>,
 }
 
-impl<C: Clock> ScriptMonitor for Monitor<'_, C> {
+impl ScriptMonitor for Monitor<'_> {
     fn poll(&mut self, script: &RunningScript<'_>) -> Result<(), ReplyError> {
-        if self.node.is_killable() && self.node.process.is_stop_requested() {
+        if self.node.is_killable() && self.node.env.process().is_stop_requested() {
             self.kill_error = Some(errors::shutting_down());
         }
         if self.kill_error.is_none() {
@@ -174,9 +181,9 @@ impl<C: Clock> ScriptMonitor for Monitor<'_, C> {
     }
 }
 
-impl<C: Clock> Monitor<'_, C> {
+impl Monitor<'_> {
     fn serve_if_due(&mut self, script: &RunningScript<'_>) {
-        let (now, threshold) = (self.clock.monotonic(), self.node.config.busy_reply_threshold);
+        let (now, threshold) = (self.node.env.now(), self.node.env.config().busy_reply_threshold);
         let timer = self.timer.get_or_insert(Timer { started: now, next_service: None });
         let elapsed = now.saturating_sub(timer.started);
         let is_due = timer.next_service.map_or(elapsed >= threshold, |next| now >= next);
@@ -188,14 +195,21 @@ impl<C: Clock> Monitor<'_, C> {
             log_slow_script(script, self.node.is_killable(), elapsed);
         }
         let counts = self.busy.counts.get_or_insert_default();
-        let mut responder = Responder::new(&mut self.node, counts, *script, elapsed, self.clock);
+        let mut responder = Responder::new(
+            &mut self.node,
+            counts,
+            *script,
+            elapsed,
+            (self.busy.node_id, &self.busy.status),
+        );
         // A panic that reached the script would roll it back on this replica alone.
         let has_panicked =
             catch_unwind(AssertUnwindSafe(|| sockets.serve(&mut responder))).is_err();
-        let after = self.clock.monotonic();
+        let has_killed = responder.has_killed();
+        let after = self.node.env.now();
         let slice = SCRIPT_SLICE_MIN.max(after.saturating_sub(now) * SCRIPT_SLICE_FACTOR);
         timer.next_service = Some(if has_panicked { Duration::MAX } else { after + slice });
-        if responder.has_killed() {
+        if has_killed {
             tracing::warn!("a client has killed the script");
             self.kill_error = Some(errors::SCRIPT_KILLED);
         }
@@ -212,29 +226,4 @@ fn log_slow_script(script: &RunningScript<'_>, is_killable: bool, elapsed: Durat
         "Slow script detected: still in execution after {} milliseconds. This node answers BUSY until the script ends. {remedy}.",
         elapsed.as_millis()
     );
-}
-
-impl<C: Clock> Shell<C> {
-    /// Takes over the connections and the statistics from the time in which scripts blocked the event loop.
-    #[inline]
-    pub(crate) fn end_busy(&mut self) {
-        if self.busy.counts.is_some() {
-            self.take_over_from_monitor();
-        }
-    }
-
-    #[cold]
-    fn take_over_from_monitor(&mut self) {
-        let (Some(counts), Some(sockets)) = (self.busy.counts.take(), &self.busy.sockets) else {
-            return;
-        };
-        self.clients.extend(sockets.spawn_accepted().into_iter().map(|client| (client.id, client)));
-        self.figures.connections_received += counts.connections;
-        self.figures.connections_rejected += counts.rejected_connections;
-        self.figures.commands_received += counts.commands;
-        for ((command, code), count) in counts.errors {
-            let error = ReplyError::made(code);
-            (0..count).for_each(|_| self.activity.refuse(command, &error));
-        }
-    }
 }

@@ -10,18 +10,16 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::spec::Flags;
 use steadfast_core::state::pubsub::{Counts as Subscriptions, Subscriber};
 use steadfast_core::txn::RunningScript;
-use steadfast_replication::ports::Clock;
+use steadfast_replication::api::Status;
 
 use super::{Counts, NodeParts};
-use crate::client::Client;
 use crate::client::session::{Ends, Session, Usage};
+use crate::client::{Client, ReplyTo};
 use crate::commands::{Found, Login, authenticate, find, is_open, known_name, say_hello};
 use crate::config::Config;
 use crate::errors;
-use crate::event_loop::accept::Admission;
-use crate::event_loop::auth::log_wrong_password;
 use crate::event_loop::dispatch::{is_exec, is_http};
-use crate::event_loop::fill;
+use crate::frontend::Admission;
 use crate::resp::Protocol;
 use crate::stats::acl_log::{Reason, Refused};
 
@@ -37,6 +35,8 @@ enum Action<'a> {
 pub(crate) struct Responder<'a, 'n> {
     node: &'a mut NodeParts<'n>,
     counts: &'a mut Counts,
+    node_id: u64,
+    status: &'a Status,
     script: RunningScript<'a>,
     elapsed: Duration,
     wall_ms: u64,
@@ -50,11 +50,20 @@ impl<'a, 'n> Responder<'a, 'n> {
         counts: &'a mut Counts,
         script: RunningScript<'a>,
         elapsed: Duration,
-        clock: &impl Clock,
+        (node_id, status): (u64, &'a Status),
     ) -> Self {
-        let (wall_ms, log_time_ms) =
-            (clock.wall_ms(), node.status.log_time_ms_at(clock.monotonic()));
-        Self { node, counts, script, elapsed, wall_ms, log_time_ms, has_killed: false }
+        let (wall_ms, log_time_ms) = (node.env.wall_ms(), status.log_time_ms_at(node.env.now()));
+        Self {
+            node,
+            counts,
+            node_id,
+            status,
+            script,
+            elapsed,
+            wall_ms,
+            log_time_ms,
+            has_killed: false,
+        }
     }
 
     /// Whether a client has killed the script. Further commands are then left to the event loop.
@@ -62,22 +71,22 @@ impl<'a, 'n> Responder<'a, 'n> {
         self.has_killed
     }
 
-    /// Creates the client of a new connection. `accepted` is the number of open connections that the shell does not know yet.
+    /// Creates the client of a new connection. `accepted` is the number of open connections that the event loop does not know yet.
     ///
     /// # Errors
     /// The reply that the connection gets before it is closed.
     pub(crate) fn admit(&mut self, ends: Ends, accepted: usize) -> Result<Rc<Client>> {
         let admission = Admission {
-            config: self.node.config,
-            budget: self.node.budget,
-            client_count: self.node.client_count + accepted,
-            is_closing: self.node.is_closing,
+            config: self.node.env.config(),
+            clients: self.node.clients,
+            unregistered: accepted,
+            is_closing: self.node.lifecycle.is_closing(),
             is_open: is_open(self),
             loading: self.check_serving().err(),
             wall_ms: self.wall_ms,
             log_time: self.log_time(),
         };
-        let admitted = admission.admit(ends, self.node.next_client);
+        let admitted = admission.admit(ends);
         self.counts.connections += 1;
         self.counts.rejected_connections += u64::from(Admission::is_rejected(&admitted));
         admitted
@@ -86,30 +95,30 @@ impl<'a, 'n> Responder<'a, 'n> {
     /// Whether the connection of this client may be read and written now.
     pub(crate) fn may_serve(&self, client: &Client) -> bool {
         let has_sent_the_script = self.node.reading_client == Some(client.id);
-        // The shell has yet to disconnect subscribers that lost a permission, and to discard their messages.
+        // The event loop has yet to disconnect subscribers that lost a permission, and to discard their messages.
         let may_be_revoked =
-            client.subscriber.get() && self.script.users().digest() != self.node.users_digest;
-        !has_sent_the_script && !may_be_revoked && client.dump.borrow().is_none()
+            client.is_subscriber() && self.script.users().digest() != self.node.users_digest;
+        !has_sent_the_script && !may_be_revoked && !client.is_dumping()
     }
 
     /// Whether the client is known to need a password.
     pub(crate) fn must_authenticate(&self, session: &Session) -> bool {
-        self.node.is_serving && !session.authenticated && !is_open(self)
+        self.node.lifecycle.is_serving() && !session.authenticated && !is_open(self)
     }
 
     /// Rejects the reads at the head of a client's reply queue, which wait for the state machine.
     pub(crate) fn reject_waiting_reads(&mut self, client: &Rc<Client>) {
         loop {
-            let Some(ticket) = client.line.borrow().head_read_ticket() else { return };
+            let Some(ticket) = client.replies.borrow().head_read_ticket() else { return };
             let error = self.busy();
             self.count_error(None, &error);
-            fill(&mut Vec::new(), client, ticket, &Reply::Error(error));
+            ReplyTo::new(client, ticket).fill(&Reply::Error(error));
         }
     }
 
     /// Rejects a request that is too large to be buffered now. `name` is its command, if that has arrived.
     pub(crate) fn reject_large(&mut self, client: &Client, name: &[u8]) {
-        let real = self.node.config.real_name(name);
+        let real = self.node.env.config().real_name(name);
         let mut session = client.session.borrow_mut();
         session.begin_command();
         let error = if self.must_authenticate(&session) { errors::no_auth() } else { self.busy() };
@@ -121,11 +130,11 @@ impl<'a, 'n> Responder<'a, 'n> {
     /// Answers one command of a client that is owed no other reply.
     pub(crate) fn run(&mut self, client: &Client, argv: &[&[u8]]) {
         let Some((name, arguments)) = argv.split_first() else { return };
-        let real = self.node.config.real_name(name);
+        let real = self.node.env.config().real_name(name);
         let renamed = real.as_ref().map(|real| [&[&**real], arguments].concat());
         let argv = renamed.as_deref().unwrap_or(argv);
         if is_http(argv) {
-            return client.line.borrow_mut().abandon();
+            return client.replies.borrow_mut().abandon();
         }
         self.counts.commands += 1;
         let mut session = client.session.borrow_mut();
@@ -134,7 +143,7 @@ impl<'a, 'n> Responder<'a, 'n> {
         session.last_command = found.as_ref().map_or("NULL", |found| found.name());
         let action = found.and_then(|found| {
             self.check_permission(&session, found, argv)?;
-            let is_subscriber = client.subscriber.get() && self.is_subscribed(&session);
+            let is_subscriber = client.is_subscriber() && self.is_subscribed(&session);
             self.execute(&mut session, is_subscriber, found.name(), argv)
         });
         if let Ok(Action::Reply(Reply::Error(error))) = &action {
@@ -149,12 +158,14 @@ impl<'a, 'n> Responder<'a, 'n> {
         if let Some(reply) = reply {
             answer(client, &reply);
         }
-        client.line.borrow_mut().closing |= closes;
+        if closes {
+            client.replies.borrow_mut().close_after_replies();
+        }
         client.charge_session();
     }
 
     fn is_subscribed(&self, session: &Session) -> bool {
-        let client = Subscriber { node: self.node.id, client: session.id };
+        let client = Subscriber { node: self.node_id, client: session.id };
         !session.events.counts().is_empty() || self.script.has_subscriptions(client)
     }
 
@@ -182,7 +193,11 @@ impl<'a, 'n> Responder<'a, 'n> {
                 user: name.to_vec(),
                 client: self.describe(session),
             };
-            self.node.acl_log.note(refused, self.log_time_ms, self.node.config.acllog_max_len);
+            self.node.acl_log.note(
+                refused,
+                self.log_time_ms,
+                self.node.env.config().acllog_max_len,
+            );
         }
         Err(asked.refusal(name, denied))
     }
@@ -195,12 +210,12 @@ impl<'a, 'n> Responder<'a, 'n> {
         name: &str,
         argv: &[&[u8]],
     ) -> Result<Action<'a>> {
-        // Subscriptions are part of the state, and the shell owns the tables of monitors and tracking clients.
+        // Subscriptions are part of the state, and the event loop owns the tables of monitors and tracking clients.
         let can_reset = !is_subscriber && !session.monitors && session.tracking.is_none();
         let reply = match name {
             "QUIT" => return Ok(Action::Close(Some(Reply::Ok))),
             "RESET" if can_reset => {
-                session.reset(self.node.is_serving && is_open(self), self.log_time());
+                session.reset(self.node.lifecycle.is_serving() && is_open(self), self.log_time());
                 Ok(Reply::status("RESET"))
             }
             _ if is_subscriber && session.protocol == Protocol::Resp2 => return Err(self.busy()),
@@ -219,7 +234,7 @@ impl<'a, 'n> Responder<'a, 'n> {
                 Ok(self.script.function_stats(self.elapsed.as_millis() as u64))
             }
             "SHUTDOWN" if is_nosave(argv) => {
-                self.node.process.request_stop();
+                self.node.env.process().request_stop();
                 return Ok(Action::Close(None));
             }
             _ => return Err(self.busy()),
@@ -265,7 +280,8 @@ impl<'a, 'n> Responder<'a, 'n> {
     }
 
     fn count_error(&mut self, command: Option<&'static str>, error: &ReplyError) {
-        let code = error.text().split(|byte| *byte == b' ').next().unwrap_or_default();
+        let code =
+            error.text().split(|byte| *byte == b' ').next().expect("a split yields one part");
         *self.counts.errors.entry((command, code.to_vec())).or_default() += 1;
     }
 
@@ -277,7 +293,7 @@ impl<'a, 'n> Responder<'a, 'n> {
 
 impl Login for Responder<'_, '_> {
     fn config(&self) -> &Config {
-        self.node.config
+        self.node.env.config()
     }
 
     fn users(&self) -> &Users {
@@ -289,28 +305,28 @@ impl Login for Responder<'_, '_> {
     }
 
     fn check_serving(&self) -> Result<()> {
-        if self.node.is_serving {
+        if self.node.lifecycle.is_serving() {
             Ok(())
         } else {
-            Err(errors::loading(&self.node.status.waiting()))
+            Err(errors::loading(&self.status.waiting()))
         }
     }
 
     fn is_replica(&self) -> bool {
-        crate::info::topology::is_replica(self.node.config, self.node.status, self.node.id)
+        crate::info::topology::is_replica(self.node.env.config(), self.status, self.node_id)
     }
 
     fn note_wrong_password(&mut self, session: &Session, user: &[u8]) {
         let (client, now) = (self.describe(session), self.log_time_ms);
-        log_wrong_password(self.node.acl_log, self.node.config, session, user, client, now);
+        self.node.acl_log.note_wrong_password(self.node.env.config(), session, user, client, now);
     }
 }
 
 fn answer(client: &Client, reply: &Reply<'_>) {
     let protocol = client.session.borrow().answers_in();
-    let mut line = client.line.borrow_mut();
-    line.answer(protocol, reply);
-    line.error = None; // it is in `Counts`, and the shell would count it for the next command
+    let mut replies = client.replies.borrow_mut();
+    replies.answer(protocol, reply);
+    replies.take_error(); // it is in `Counts`, and the event loop would count it for the next command
 }
 
 /// Whether this is a valid `SHUTDOWN NOSAVE`.

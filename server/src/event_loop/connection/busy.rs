@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Waker};
 
-use steadfast_replication::ports::Clock;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{spawn_local, yield_now};
 
@@ -18,8 +17,9 @@ use crate::client::Client;
 use crate::client::session::Ends;
 use crate::commands::Login;
 use crate::event_loop::busy::{Responder, Sockets};
-use crate::event_loop::listeners::{DirectListener, Listeners};
-use crate::event_loop::{SharedShell, Shell};
+use crate::event_loop::listeners::DirectListener;
+use crate::event_loop::{EventLoop, SharedEventLoop};
+use crate::ports::Listeners;
 use crate::resp::{Decoded, command_name};
 use crate::stats::Traffic;
 
@@ -27,27 +27,27 @@ use crate::stats::Traffic;
 const ACCEPTS_MAX: usize = 256;
 
 /// A connection that its task shares with the set.
-type Shared<S, C> = RefCell<Connection<S, C>>;
+type Shared<S> = RefCell<Connection<S>>;
 /// Connections by the ID of their client.
-type ById<S, C> = BTreeMap<u64, Weak<Shared<S, C>>>;
+type ById<S> = BTreeMap<u64, Weak<Shared<S>>>;
 
 /// The listeners and client connections of a node.
-pub(crate) struct ConnectionSet<N: Listeners, C: Clock> {
+pub(crate) struct ConnectionSet<N: Listeners> {
     net: N,
-    shell: Weak<RefCell<Shell<C>>>,
+    event_loop: Weak<RefCell<EventLoop>>,
     traffic: Rc<Traffic>,
     listeners: RefCell<Vec<Weak<DirectListener<N::Stream>>>>,
     /// The connections that have a task.
-    spawned: Rc<RefCell<ById<N::Stream, C>>>,
+    spawned: Rc<RefCell<ById<N::Stream>>>,
     /// The connections that were accepted during a script. They get a task when it has ended.
-    accepted: RefCell<Vec<Connection<N::Stream, C>>>,
+    accepted: RefCell<Vec<Connection<N::Stream>>>,
 }
 
-impl<N: Listeners, C: Clock> ConnectionSet<N, C> {
-    pub(crate) fn new(net: N, shell: &SharedShell<C>) -> Self {
-        let traffic = Rc::clone(&shell.borrow().activity.traffic);
+impl<N: Listeners> ConnectionSet<N> {
+    pub(crate) fn new(net: N, event_loop: &SharedEventLoop) -> Self {
+        let traffic = Rc::clone(&event_loop.borrow().front.stats.activity.traffic);
         let (listeners, spawned, accepted) = Default::default();
-        Self { net, shell: Rc::downgrade(shell), traffic, listeners, spawned, accepted }
+        Self { net, event_loop: Rc::downgrade(event_loop), traffic, listeners, spawned, accepted }
     }
 
     /// Accepts from `listener` during scripts, until its owner drops it.
@@ -58,17 +58,17 @@ impl<N: Listeners, C: Clock> ConnectionSet<N, C> {
     }
 
     /// Admits or rejects a new connection. That is not left to its task, because a script may start before the task does.
-    pub(crate) fn add(&self, shell: &SharedShell<C>, stream: N::Stream, ends: Ends) {
+    pub(crate) fn add(&self, event_loop: &SharedEventLoop, stream: N::Stream, ends: Ends) {
         let speaks_tls = ends.speaks_tls;
-        let admitted = shell.borrow_mut().admit(ends);
+        let admitted = event_loop.borrow_mut().admit(ends);
         match admitted {
-            Ok(client) => self.spawn(Connection::new(Rc::clone(shell), stream, client)),
+            Ok(client) => self.spawn(Connection::new(Rc::clone(event_loop), stream, client)),
             Err(_) if speaks_tls => {} // there is no capacity for the handshake that a reply needs
             Err(error) => drop(spawn_local(async move { refuse(stream, &error).await })),
         }
     }
 
-    fn spawn(&self, connection: Connection<N::Stream, C>) {
+    fn spawn(&self, connection: Connection<N::Stream>) {
         let (id, spawned) = (connection.client.id, Rc::clone(&self.spawned));
         let connection = Rc::new(RefCell::new(connection));
         spawned.borrow_mut().insert(id, Rc::downgrade(&connection));
@@ -81,7 +81,7 @@ impl<N: Listeners, C: Clock> ConnectionSet<N, C> {
     }
 
     fn accept_now(&self, responder: &mut Responder<'_, '_>) {
-        let Some(shell) = self.shell.upgrade() else { return };
+        let Some(event_loop) = self.event_loop.upgrade() else { return };
         let mut accepted = self.accepted.borrow_mut();
         for listener in self.listeners.borrow().iter().filter_map(Weak::upgrade) {
             let (kind, accept) = &*listener;
@@ -90,8 +90,10 @@ impl<N: Listeners, C: Clock> ConnectionSet<N, C> {
                 let speaks_tls = ends.speaks_tls;
                 match responder.admit(ends, accepted.len()) {
                     Ok(client) => {
-                        let (shell, traffic) = (Rc::clone(&shell), Rc::clone(&self.traffic));
-                        accepted.push(Connection::with_traffic(shell, stream, client, traffic));
+                        let (event_loop, traffic) =
+                            (Rc::clone(&event_loop), Rc::clone(&self.traffic));
+                        accepted
+                            .push(Connection::with_traffic(event_loop, stream, client, traffic));
                     }
                     Err(_) if speaks_tls => {}
                     Err(error) => drop(self.net.write_now(&mut stream, &encode_refusal(&error))),
@@ -101,7 +103,7 @@ impl<N: Listeners, C: Clock> ConnectionSet<N, C> {
     }
 }
 
-impl<N: Listeners, C: Clock> Sockets for ConnectionSet<N, C> {
+impl<N: Listeners> Sockets for ConnectionSet<N> {
     fn serve(&self, responder: &mut Responder<'_, '_>) {
         let mut spare = None;
         for connection in self.spawned.borrow().values().filter_map(Weak::upgrade) {
@@ -122,7 +124,7 @@ impl<N: Listeners, C: Clock> Sockets for ConnectionSet<N, C> {
     }
 
     fn spawn_accepted(&self) -> Vec<Rc<Client>> {
-        let spawn = |connection: Connection<N::Stream, C>| {
+        let spawn = |connection: Connection<N::Stream>| {
             let client = Rc::clone(&connection.client);
             self.spawn(connection);
             client
@@ -131,8 +133,8 @@ impl<N: Listeners, C: Clock> Sockets for ConnectionSet<N, C> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
-    /// Answers the commands that have arrived, without the shell and without waiting. Returns whether the connection has ended.
+impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+    /// Answers the commands that have arrived, without the event loop and without waiting. Returns whether the connection has ended.
     fn serve_now(
         &mut self,
         net: &impl Listeners<Stream = S>,
@@ -144,13 +146,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
         }
         responder.reject_waiting_reads(&self.client);
         let served = self.answer_input(net, responder, spare).and_then(|()| self.write_now(net));
-        let mut line = self.client.line.borrow_mut();
+        let mut replies = self.client.replies.borrow_mut();
         if served.is_err() {
-            line.abandon();
+            replies.abandon();
         }
-        line.wake(); // the task continues from here when the script has ended
-        let is_done = line.closing || self.ended && self.reader.is_none();
-        let has_ended = line.overrun || is_done && line.is_empty() && line.unsent() == 0;
+        replies.wake(); // the task continues from here when the script has ended
+        let is_done = replies.is_closing() || self.ended && self.reader.is_none();
+        let has_ended =
+            replies.is_abandoned() || is_done && replies.is_empty() && replies.unsent() == 0;
         if has_ended {
             // Only the task can close the socket, but the client need not wait for that.
             let context = &mut Context::from_waker(Waker::noop());
@@ -182,7 +185,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
         if !self.ended && takes_commands(client, responder) {
             let room = reader.room();
             let length = room.len().min(bytes_max);
-            match net.read_now(&mut self.stream, room.get_mut(..length).unwrap_or_default()) {
+            match net.read_now(&mut self.stream, &mut room[..length]) {
                 Ok(0) => self.ended = true,
                 Ok(bytes) => {
                     reader.filled += bytes;
@@ -211,21 +214,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
     }
 
     fn write_now(&mut self, net: &impl Listeners<Stream = S>) -> io::Result<()> {
-        let mut line = self.client.line.borrow_mut();
-        if line.unsent() == 0 {
+        let mut replies = self.client.replies.borrow_mut();
+        if replies.unsent() == 0 {
             return Ok(());
         }
-        match net.write_now(&mut self.stream, line.output.get(line.sent..).unwrap_or_default()) {
+        match net.write_now(&mut self.stream, replies.unsent_output()) {
             Ok(written) => {
-                line.sent += written;
-                self.client.account.note_sent();
+                replies.mark_sent(written);
                 self.traffic.send(written);
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
         }
-        line.forget_sent();
-        line.release_buffers();
+        replies.forget_sent();
+        replies.release_buffers();
         Ok(())
     }
 }
@@ -234,8 +236,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
 /// ended, and by then the command can run.
 fn takes_commands(client: &Client, responder: &Responder<'_, '_>) -> bool {
     let must_authenticate = responder.must_authenticate(&client.session.borrow());
-    let mut line = client.line.borrow_mut();
-    !responder.has_killed() && line.is_empty() && line.is_open_to(must_authenticate)
+    let mut replies = client.replies.borrow_mut();
+    !responder.has_killed() && replies.is_empty() && replies.is_open_to(must_authenticate)
 }
 
 /// Answers the complete commands in `reader`. An incomplete one is rejected and skipped once it is longer than `bytes_max`.
@@ -251,7 +253,7 @@ fn answer_commands(
         }
         let must_authenticate = responder.must_authenticate(&client.session.borrow());
         reader.decoder.limit(responder.config().limits(), must_authenticate);
-        let input = reader.input.get(reader.start..reader.filled).unwrap_or_default();
+        let input = &reader.input[reader.start..reader.filled];
         match reader.decoder.decode(input) {
             Decoded::Command { consumed } => {
                 let source = reader.decoder.unquoted().unwrap_or(input);

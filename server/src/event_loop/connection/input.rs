@@ -5,15 +5,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use steadfast_core::base::reply::Reply;
-use steadfast_replication::ports::Clock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Connection;
-use super::reader::{READ_BYTES, Reader};
-use crate::client::Client;
+use super::reader::Reader;
 use crate::client::budget::Verdict;
+use crate::client::{Client, READ_BYTES};
 use crate::errors;
-use crate::event_loop::{SharedShell, Shell};
+use crate::event_loop::{EventLoop, SharedEventLoop};
 use crate::resp::{Discard, command_name};
 
 /// Input that a connection may always hold, so that small requests are served when the budget is exhausted.
@@ -33,26 +32,30 @@ pub(super) enum Reading {
 }
 
 /// The reader that the last connection passed on, or a new one.
-pub(super) fn lend_reader<C: Clock>(shell: &SharedShell<C>) -> Box<Reader> {
-    let mut shell = shell.borrow_mut();
-    shell.spare_reader.take().unwrap_or_else(|| Box::new(Reader::new(shell.config.limits())))
+pub(super) fn lend_reader(event_loop: &SharedEventLoop) -> Box<Reader> {
+    let mut event_loop = event_loop.borrow_mut();
+    event_loop
+        .buffers
+        .spare_reader
+        .take()
+        .unwrap_or_else(|| Box::new(Reader::new(event_loop.config().limits())))
 }
 
 /// Answers the request at the start of the input with an error, and starts to skip it.
 #[cold]
-pub(super) fn refuse_request<C: Clock>(shell: &mut Shell<C>, client: &Client, reader: &mut Reader) {
+pub(super) fn refuse_request(event_loop: &mut EventLoop, client: &Client, reader: &mut Reader) {
     let name = command_name(reader.unread());
-    let real = shell.real_name(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
+    let real = event_loop.real_name(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
     let mut session = client.session.borrow_mut();
     session.begin_command();
     session.fail_multi();
     session.watch_refused |= real.as_deref().unwrap_or(name).eq_ignore_ascii_case(b"WATCH");
     let protocol = session.answers_in();
     drop(session);
-    let mut line = client.line.borrow_mut();
-    line.answer(protocol, &Reply::Error(errors::NO_MEMORY_FOR_REQUEST));
-    line.error = None; // it belongs to no command
-    shell.activity.refuse(None, &errors::NO_MEMORY_FOR_REQUEST);
+    let mut replies = client.replies.borrow_mut();
+    replies.answer(protocol, &Reply::Error(errors::NO_MEMORY_FOR_REQUEST));
+    replies.take_error(); // it belongs to no command
+    event_loop.front.stats.activity.refuse(None, &errors::NO_MEMORY_FOR_REQUEST);
     reader.begin_discard();
 }
 
@@ -73,7 +76,7 @@ pub(super) fn discard(client: &Client, reader: &mut Reader) -> bool {
     reader.discard.is_none()
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Reads what comes while a command may wait for a key, and runs none of it: to see the end of a client that would be served for
     /// nothing. False at that end.
     pub(super) fn read_waiting(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
@@ -89,7 +92,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
         context: &mut Context<'_>,
         why: Reading,
     ) -> Poll<io::Result<bool>> {
-        let reader = self.reader.get_or_insert_with(|| lend_reader(&self.shell));
+        let reader = self.reader.get_or_insert_with(|| lend_reader(&self.event_loop));
         let (account, unread) = (&self.client.account, reader.usage().0);
         let mut bytes_max = usize::MAX;
         if unread > 0 || !account.budget().is_plentiful() {
@@ -105,7 +108,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
                 Reading::UntilClosed => Verdict::Wait,
             };
             if verdict == Verdict::Refused && why == Reading::NextRequest {
-                refuse_request(&mut self.shell.borrow_mut(), &self.client, reader);
+                refuse_request(&mut self.event_loop.borrow_mut(), &self.client, reader);
                 return Poll::Ready(Ok(true));
             }
             if verdict != Verdict::Granted {
@@ -114,7 +117,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
         }
         let room = reader.room();
         let bytes_max = bytes_max.min(room.len());
-        let mut buffer = ReadBuf::new(room.get_mut(..bytes_max).unwrap_or_default());
+        let mut buffer = ReadBuf::new(&mut room[..bytes_max]);
         let read = Pin::new(&mut self.stream).poll_read(context, &mut buffer);
         let bytes = buffer.filled().len();
         reader.filled += bytes;
@@ -122,11 +125,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
             self.traffic.receive(bytes);
         }
         let usage = reader.usage();
-        self.client.input.set(usage);
-        if usage.0 > READ_BYTES
-            && self.shell.borrow_mut().exceeds_query_limit(&self.client, usage.0)
-        {
-            return Poll::Ready(Err(ErrorKind::QuotaExceeded.into()));
+        self.client.note_input(usage);
+        if usage.0 > READ_BYTES {
+            let EventLoop { front, replica, .. } = &mut *self.event_loop.borrow_mut();
+            if front.exceeds_query_limit(replica.machine(), &self.client, usage.0) {
+                return Poll::Ready(Err(ErrorKind::QuotaExceeded.into()));
+            }
         }
         read.map_ok(|()| bytes > 0)
     }
@@ -136,7 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
         let account = &self.client.account;
         if let Some(mut reader) = self.reader.take_if(|reader| reader.is_empty()) {
             reader.trim();
-            self.shell.borrow_mut().spare_reader = Some(reader);
+            self.event_loop.borrow_mut().buffers.spare_reader = Some(reader);
         }
         match &mut self.reader {
             None => account.release_input(0),
@@ -150,6 +154,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin, C: Clock> Connection<S, C> {
             }
             Some(reader) => account.charge_input(reader.held_bytes()),
         }
-        self.client.input.set(self.reader.as_ref().map_or((0, 0), |reader| reader.usage()));
+        self.client.note_input(self.reader.as_ref().map_or((0, 0), |reader| reader.usage()));
     }
 }

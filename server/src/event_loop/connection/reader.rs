@@ -2,16 +2,15 @@
 
 use tokio::io::ReadBuf;
 
+use crate::client::READ_BYTES;
 use crate::resp::{Decoder, Discard, Limits};
 
-/// Bytes asked for in one read. Larger than most requests, so that a read that returns less says "nothing more".
-pub(crate) const READ_BYTES: usize = 16 * 1024;
 /// The memory of a parsed argument: its range in the decoder, and its slice in the argument vector.
 const ARGUMENT_BYTES: usize = 32;
 
 /// What input is read into and decoded with. Once all of it has been run nothing in it belongs to the connection.
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub(super) struct Reader {
     pub(super) decoder: Decoder,
     /// What has been read and not yet run stands from `start` to `filled`.
     pub(super) input: Vec<u8>,
@@ -34,7 +33,7 @@ impl Reader {
 
     /// The input that has not been run.
     pub(super) fn unread(&self) -> &[u8] {
-        self.input.get(self.start..self.filled).unwrap_or_default()
+        &self.input[self.start..self.filled]
     }
 
     /// Whether the reader holds nothing that belongs to its connection.
@@ -52,7 +51,7 @@ impl Reader {
         if self.input.len() < self.filled + room.div_ceil(2) {
             self.input.resize(self.filled + room, 0);
         }
-        self.input.get_mut(self.filled..).unwrap_or_default()
+        &mut self.input[self.filled..]
     }
 
     /// Appends a short request that was read earlier.

@@ -3,91 +3,31 @@
 
 mod set;
 
-use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_planted};
-use steadfast_replication::ports::{Clock, Net};
+use steadfast_replication::ports::Net;
 use tokio::time::sleep;
 
-pub use self::set::ListenError;
-pub(crate) use self::set::{Reconfigure, spawn};
+pub(crate) use self::set::spawn;
 
-use super::SharedShell;
+use super::SharedEventLoop;
 use super::connection::ConnectionSet;
 use crate::client::session::{Address, Ends};
-use crate::config::{Config, TlsError, TlsSettings, address};
+use crate::config::{Config, address};
 use crate::errors::RunError;
+use crate::ports::{Acceptor, Listeners};
 
 /// Pause after `accept` failed (no file descriptors), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The system has no IPv6 (EAFNOSUPPORT).
 const NO_SUCH_FAMILY: i32 = 97;
 
-/// Puts what was read in force.
-pub type Renewal = Box<dyn FnOnce()>;
-
-/// Accepts a waiting connection without the event loop, or fails with `WouldBlock`.
-pub type Acceptor<S> = Box<dyn Fn() -> io::Result<(S, SocketAddr)>>;
-
 /// What a script that blocks the event loop needs in order to accept from a listener.
 pub(crate) type DirectListener<S> = (ListenerKind, Acceptor<S>);
-
-/// What clients' network has besides plain TCP. One may have none of it, as the simulator's: then nothing here is asked of it.
-pub trait Listeners: Net {
-    /// As `bind`, for clients that speak TLS. A stream that is accepted shakes hands when it is first used, and fails if that takes long.
-    fn bind_tls(
-        &self,
-        _host: &str,
-        _port: u16,
-    ) -> impl Future<Output = io::Result<Self::Listener>> {
-        std::future::ready(Err(io::ErrorKind::Unsupported.into()))
-    }
-    /// Like `bind` or `bind_tls`, but without the event loop, for CONFIG SET. It blocks while it resolves a host name.
-    ///
-    /// # Errors
-    /// The system's reason why it cannot listen there.
-    fn bind_now(&self, _host: &str, _port: u16, _speaks_tls: bool) -> io::Result<Self::Listener> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-    /// A Unix socket at this path, with these permissions from its beginning; 0 leaves them to the umask. It goes with the listener. The
-    /// address of what is accepted there says nothing.
-    fn bind_unix(
-        &self,
-        _path: &str,
-        _permissions: u32,
-    ) -> impl Future<Output = io::Result<Self::Listener>> {
-        std::future::ready(Err(io::ErrorKind::Unsupported.into()))
-    }
-    /// Reads the certificates and keys that these settings name.
-    ///
-    /// # Errors
-    /// A sentence that says what is wrong with them. What was in force still is.
-    fn read_tls(&self, _settings: &TlsSettings) -> Result<Renewal, TlsError> {
-        Ok(Box::new(|| ()))
-    }
-    /// Returns a function that accepts connections of `listener` while a script blocks the event loop.
-    fn acceptor(&self, _listener: &Self::Listener) -> Acceptor<Self::Stream> {
-        Box::new(|| Err(io::ErrorKind::WouldBlock.into()))
-    }
-    /// Reads while a script blocks the event loop. Returns 0 at the end of the stream. The caller must wake the stream's task afterwards.
-    ///
-    /// # Errors
-    /// `WouldBlock` if nothing has arrived.
-    fn read_now(&self, _stream: &mut Self::Stream, _buffer: &mut [u8]) -> io::Result<usize> {
-        Err(io::ErrorKind::WouldBlock.into())
-    }
-    /// Writes while a script blocks the event loop. The caller must wake the stream's task afterwards.
-    ///
-    /// # Errors
-    /// `WouldBlock` if the socket is full. The next write must then begin with the same bytes.
-    fn write_now(&self, _stream: &mut Self::Stream, _bytes: &[u8]) -> io::Result<usize> {
-        Err(io::ErrorKind::WouldBlock.into())
-    }
-}
 
 /// One place at which clients are waited for.
 pub(crate) struct Entrance<L> {
@@ -223,21 +163,23 @@ fn is_missing(error: &io::Error) -> bool {
 }
 
 /// Serves whoever comes.
-async fn accept<N: Listeners, C: Clock>(
-    shell: SharedShell<C>,
+async fn accept<N: Listeners>(
+    event_loop: SharedEventLoop,
     net: N,
-    connections: Rc<ConnectionSet<N, C>>,
+    connections: Rc<ConnectionSet<N>>,
     mut entrance: Entrance<N::Listener>,
     _direct: Rc<DirectListener<N::Stream>>,
 ) {
     loop {
         match net.accept(&mut entrance.listener).await {
             Ok((stream, address)) => {
-                if is_planted(Canary::AcceptEnds) && shell.borrow().clients.len() > 100 {
+                if is_planted(Canary::AcceptEnds) && event_loop.borrow().front.clients.count() > 100
+                {
                     return;
                 }
-                let ends = entrance.kind.prepare(&net, &stream, address, &shell.borrow().config);
-                connections.add(&shell, stream, ends);
+                let ends =
+                    entrance.kind.prepare(&net, &stream, address, event_loop.borrow().config());
+                connections.add(&event_loop, stream, ends);
             }
             Err(error) => {
                 tracing::warn!("cannot accept a connection: {error}; trying again");

@@ -2,94 +2,29 @@
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
+use std::io;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::Poll;
-use std::{fmt, io};
 
-use steadfast_core::base::error::ReplyError;
-use steadfast_core::state::settings::refusal;
-use steadfast_replication::ports::Clock;
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
 
-use super::{Endpoint, Entrance, Listeners, Renewal, accept, is_missing};
-use crate::config::{Config, TlsError, address};
-use crate::event_loop::busy::Busy;
+use super::{Endpoint, Entrance, accept, is_missing};
+use crate::config::{Config, address};
 use crate::event_loop::connection::ConnectionSet;
-use crate::event_loop::{SharedShell, Shell};
+use crate::event_loop::{EventLoop, SharedEventLoop};
+use crate::ports::{ListenError, Listeners, Reconfigure, Renewal};
 
-/// Changes the client listeners from one configuration to another. Open connections stay.
-pub(crate) trait Reconfigure {
-    /// Tests whether `apply` would succeed now, and changes nothing.
-    fn check(&self, _before: &Config, _after: &Config) -> Result<(), ListenError> {
-        Ok(())
-    }
-    /// Makes the whole change, or none of it.
-    fn apply(&mut self, _before: &Config, _after: &Config) -> Result<(), ListenError> {
-        Ok(())
-    }
-}
-
-/// A node without listeners.
-impl Reconfigure for () {}
-
-/// Why CONFIG SET cannot change the listeners.
-#[derive(Debug)]
-pub enum ListenError {
-    /// The certificates cannot be used.
-    Tls(TlsError),
-    /// The node cannot listen at the `address` that `setting` asks for.
-    Bind {
-        /// The name of the setting.
-        setting: &'static str,
-        /// The host and the port.
-        address: String,
-        /// The system's reason.
-        source: io::Error,
-    },
-}
-
-impl ListenError {
-    fn bind(before: &Config, endpoint: &Endpoint, source: io::Error) -> Self {
-        let is_new_host = before.hosts().all(|(host, _)| host != endpoint.host);
-        let setting = if is_new_host || endpoint.kind.at_sentinel {
-            "bind"
-        } else if endpoint.kind.speaks_tls {
-            "tls-port"
-        } else {
-            "port"
-        };
-        Self::Bind { setting, address: address(&endpoint.host, endpoint.port), source }
-    }
-
-    /// Redis's reply to the CONFIG SET in `argv`.
-    pub(crate) fn reply(&self, argv: &[&[u8]]) -> ReplyError {
-        match self {
-            Self::Tls(_) => {
-                let mut names = argv.iter().skip(2).step_by(2).map(|it| it.to_ascii_lowercase());
-                let name = names.find(|name| name.starts_with(b"tls-")).unwrap_or_default();
-                let text = "Unable to update TLS configuration. Check server logs.";
-                refusal(&String::from_utf8_lossy(&name), text)
-            }
-            Self::Bind { setting: "bind", .. } => {
-                refusal("bind", "Failed to bind to specified addresses.")
-            }
-            Self::Bind { setting, .. } => {
-                refusal(setting, "Unable to listen on this port. Check server logs.")
-            }
-        }
-    }
-}
-
-impl fmt::Display for ListenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tls(why) => why.fmt(f),
-            Self::Bind { address, source, .. } => {
-                write!(f, "cannot listen for clients on {address}: {source}")
-            }
-        }
-    }
+fn bind_error(before: &Config, endpoint: &Endpoint, source: io::Error) -> ListenError {
+    let is_new_host = before.hosts().all(|(host, _)| host != endpoint.host);
+    let setting = if is_new_host || endpoint.kind.at_sentinel {
+        "bind"
+    } else if endpoint.kind.speaks_tls {
+        "tls-port"
+    } else {
+        "port"
+    };
+    ListenError::Bind { setting, address: address(&endpoint.host, endpoint.port), source }
 }
 
 /// The future that owns a listener and accepts from it. `None` once the listener is closed.
@@ -110,43 +45,43 @@ impl OpenListener {
     }
 }
 
-struct ListenerSet<N: Listeners, C: Clock> {
+struct ListenerSet<N: Listeners> {
     net: N,
-    shell: Weak<RefCell<Shell<C>>>,
-    connections: Rc<ConnectionSet<N, C>>,
+    event_loop: Weak<RefCell<EventLoop>>,
+    connections: Rc<ConnectionSet<N>>,
     open: Vec<OpenListener>,
 }
 
-/// Starts a task for each listener. Lets the shell change the listeners, and serve them and their connections during long scripts.
-pub(crate) fn spawn<N: Listeners, C: Clock>(
+/// Starts a task for each listener. Lets the event loop change the listeners, and serve them and their connections during long scripts.
+pub(crate) fn spawn<N: Listeners>(
     tasks: &mut JoinSet<()>,
-    shell: &SharedShell<C>,
+    event_loop: &SharedEventLoop,
     net: &N,
     entrances: Vec<Entrance<N::Listener>>,
 ) {
-    let connections = Rc::new(ConnectionSet::new(net.clone(), shell));
-    shell.borrow_mut().busy = Busy::new(connections.clone());
+    let connections = Rc::new(ConnectionSet::new(net.clone(), event_loop));
+    event_loop.borrow_mut().scripts.serve(connections.clone());
     let mut set = ListenerSet {
         net: net.clone(),
-        shell: Rc::downgrade(shell),
+        event_loop: Rc::downgrade(event_loop),
         connections,
         open: Vec::new(),
     };
     for entrance in entrances {
         set.start(entrance, Some(&mut *tasks));
     }
-    shell.borrow_mut().listeners = Box::new(set);
+    event_loop.borrow_mut().listeners = Box::new(set);
 }
 
-impl<N: Listeners, C: Clock> ListenerSet<N, C> {
+impl<N: Listeners> ListenerSet<N> {
     /// Accepts from a listener in a new task, which joins `tasks` if they are given.
     fn start(&mut self, entrance: Entrance<N::Listener>, tasks: Option<&mut JoinSet<()>>) {
-        let Some(shell) = self.shell.upgrade() else { return };
+        let Some(event_loop) = self.event_loop.upgrade() else { return };
         let direct = Rc::new((entrance.kind.clone(), self.net.acceptor(&entrance.listener)));
         self.connections.add_listener(&direct);
         let endpoint = entrance.endpoint.clone();
         let future =
-            accept(shell, self.net.clone(), Rc::clone(&self.connections), entrance, direct);
+            accept(event_loop, self.net.clone(), Rc::clone(&self.connections), entrance, direct);
         let owned: Rc<AcceptLoop> = Rc::new(RefCell::new(Some(Box::pin(future))));
         let accept_loop = Rc::downgrade(&owned);
         let run = poll_fn(move |context| {
@@ -188,7 +123,7 @@ impl<N: Listeners, C: Clock> ListenerSet<N, C> {
                 self.close(|old| old.port == endpoint.port && !wanted.contains(old));
                 bound = self.bind(endpoint);
             }
-            if let Some(listener) = bound.map_err(|why| ListenError::bind(before, endpoint, why))? {
+            if let Some(listener) = bound.map_err(|why| bind_error(before, endpoint, why))? {
                 self.start(endpoint.with(listener), None);
             }
         }
@@ -210,7 +145,7 @@ impl<N: Listeners, C: Clock> ListenerSet<N, C> {
             match self.bind(endpoint) {
                 Ok(listener) => trials.push(listener),
                 Err(error) if is_in_use(&error) && will_be_freed(endpoint.port) => {}
-                Err(error) => return Err(ListenError::bind(before, endpoint, error)),
+                Err(error) => return Err(bind_error(before, endpoint, error)),
             }
         }
         drop(trials);
@@ -218,7 +153,7 @@ impl<N: Listeners, C: Clock> ListenerSet<N, C> {
     }
 }
 
-impl<N: Listeners, C: Clock> Reconfigure for ListenerSet<N, C> {
+impl<N: Listeners> Reconfigure for ListenerSet<N> {
     fn check(&self, before: &Config, after: &Config) -> Result<(), ListenError> {
         self.prepare(before, after).map(drop)
     }

@@ -11,13 +11,12 @@ pub(super) mod redis;
 use std::sync::Arc;
 
 use steadfast_replication::api::Status;
-use steadfast_replication::ports::Clock;
 use steadfast_replication::types::StateHealth;
 use tokio::sync::{mpsc, oneshot};
 
 use super::NotReady;
-use crate::event_loop::{SharedShell, Shell};
-use crate::info;
+use crate::event_loop::SharedEventLoop;
+use crate::info::{self, NodeView};
 
 /// Asked by the port: where the answer goes.
 pub struct Question(pub(super) oneshot::Sender<Report>);
@@ -45,54 +44,42 @@ pub(super) struct Report {
 }
 
 /// Answers what the port asks, for as long as there is one.
-pub(crate) async fn answer<C: Clock>(
-    shell: SharedShell<C>,
-    mut questions: mpsc::Receiver<Question>,
-) {
+pub(crate) async fn answer(event_loop: SharedEventLoop, mut questions: mpsc::Receiver<Question>) {
     while let Some(Question(asker)) = questions.recv().await {
         // Whoever asked while a long command ran has given up by now.
         if !asker.is_closed() {
-            let _ = asker.send(shell.borrow().report());
+            let _ = asker.send(report(event_loop.borrow().view()));
         }
     }
 }
 
-impl<C: Clock> Shell<C> {
-    fn report(&self) -> Report {
-        Report {
-            node: self.origin.node,
-            info: info::sections(self, None, &[b"everything"]),
-            ready: self.is_ready(),
-            started_ms: self.figures.started_ms,
-            applied_index: self.machine.applied_index(),
-            refused: self.figures.refused,
-            unknown: self.figures.unknown,
-            waiting: self.batches.waiting_count(),
-            waiting_bytes: self.batches.waiting_bytes(),
-            underway: self.batches.parcels_inflight(),
-            status: Arc::clone(&self.status),
-        }
+fn report(node: NodeView<'_>) -> Report {
+    Report {
+        node: node.replica.node_id(),
+        info: info::sections(node, None, &[b"everything"]),
+        ready: check_ready(node),
+        started_ms: node.front.stats.counters.started_ms,
+        applied_index: node.replica.machine().applied_index(),
+        refused: node.front.stats.counters.refused,
+        unknown: node.front.stats.counters.unknown,
+        waiting: node.replica.proposals().waiting_count(),
+        waiting_bytes: node.replica.proposals().waiting_bytes(),
+        underway: node.replica.proposals().parcels_inflight(),
+        status: node.replica.shared_status(),
     }
+}
 
-    /// Whether a client that comes now is served, reads and writes.
-    fn is_ready(&self) -> Result<(), NotReady> {
-        let waiting = self.status.waiting();
-        if self.closing {
-            Err(NotReady::ShuttingDown)
-        } else if self.state_health == StateHealth::Diverged {
-            Err(NotReady::Diverged)
-        } else if self.state_health == StateHealth::Disputed {
-            Err(NotReady::Disputed)
-        } else if !self.serving && !waiting.is_empty() {
-            Err(NotReady::Waiting(waiting))
-        } else if self.status.leader_id() == 0 {
-            Err(NotReady::NoLeader)
-        } else if !self.knows_users() {
-            Err(NotReady::Joining)
-        } else if self.restore.is_some() {
-            Err(NotReady::Restoring)
-        } else {
-            Ok(())
-        }
-    }
+/// Checks that a client which connects now can read and write.
+fn check_ready(node: NodeView<'_>) -> Result<(), NotReady> {
+    let (lifecycle, waiting) = (&node.front.lifecycle, node.status().waiting());
+    Err(match node.replica.health() {
+        _ if lifecycle.is_closing() => NotReady::ShuttingDown,
+        StateHealth::Diverged => NotReady::Diverged,
+        StateHealth::Disputed => NotReady::Disputed,
+        _ if !lifecycle.has_started() && !waiting.is_empty() => NotReady::Waiting(waiting),
+        _ if node.status().leader_id() == 0 => NotReady::NoLeader,
+        _ if !lifecycle.is_serving() => NotReady::Joining,
+        _ if node.replica.is_restoring() => NotReady::Restoring,
+        StateHealth::Healthy => return Ok(()),
+    })
 }

@@ -52,19 +52,27 @@ pub(super) struct SaveRequest {
     pub(super) keeps_unknown_file: bool,
 }
 
-/// Why no file was written. The previous file is unchanged.
-#[derive(Debug)]
+/// Why no file was written. The previous file is unchanged. The texts are parts of a sentence.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum SaveError {
-    /// The snapshot was abandoned.
+    #[error("its snapshot was abandoned each time")]
     Interrupted,
-    /// The reason, as part of a sentence.
-    Failed(String),
-}
-
-impl From<io::Error> for SaveError {
-    fn from(error: io::Error) -> Self {
-        Self::Failed(error.to_string())
-    }
+    #[error("this node can't take a snapshot of its state now")]
+    NoSnapshot,
+    #[error("this node has not caught up with the leader")]
+    Lagging,
+    #[error("the thread that writes it has ended unexpectedly")]
+    ThreadEnded,
+    #[error("dbfilename is empty")]
+    NoName,
+    #[error(
+        "something other than an RDB file has that name. Remove it, or choose another dbfilename"
+    )]
+    NameInUse,
+    #[error("another file was put there while this node ran, and is left for the next start")]
+    UnknownFile,
+    #[error(transparent)]
+    Io(#[from] io::Error),
 }
 
 impl RdbDirectory {
@@ -113,10 +121,9 @@ impl RdbDirectory {
 impl Directory {
     /// If the save would replace a file that this node has not written, returns the suffix of the name under which that file is kept.
     fn suffix_for_copy(&self, request: &SaveRequest) -> Result<Option<&'static str>, SaveError> {
-        let fail = |why: &str| Err(SaveError::Failed(why.to_owned()));
         let path = self.known.dir().join(&request.name);
         let existing = match fs::metadata(&path) {
-            _ if request.name.is_empty() => return fail("dbfilename is empty"),
+            _ if request.name.is_empty() => return Err(SaveError::NoName),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             existing => existing?,
         };
@@ -124,14 +131,12 @@ impl Directory {
             return Ok(None);
         }
         if !existing.is_file() || !request.name.contains(".rdb") && !has_rdb_magic(&path)? {
-            return fail(
-                "something other than an RDB file has that name. Remove it, or choose another dbfilename",
-            );
+            return Err(SaveError::NameInUse);
         }
         match self.known.rdb_status(&request.name) {
-            None | Some(FileStatus::Replaced) if request.keeps_unknown_file => fail(
-                "another file was put there while this node ran, and is left for the next start",
-            ),
+            None | Some(FileStatus::Replaced) if request.keeps_unknown_file => {
+                Err(SaveError::UnknownFile)
+            }
             Some(FileStatus::Saved) if self.known.is_own() => Ok(None),
             // After a restart, a node without persistence does not recognize its own file, whose copy must not overwrite this one.
             Some(status) if status != FileStatus::Replaced && !self.known.is_own() => {

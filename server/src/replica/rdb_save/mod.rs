@@ -12,18 +12,18 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Intake;
-use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::LogConfig;
 
 pub use file::RdbDirectory;
 
 use file::{SaveError, SaveRequest};
 
+use super::Replica;
 use crate::client::session::Consistency;
-use crate::commands::NodeFacts;
 use crate::config::SaveRule;
 use crate::errors;
-use crate::event_loop::Shell;
+use crate::frontend::Frontend;
+use crate::lifecycle::FatalError;
 use crate::ports::StopCause;
 use crate::redis_format::Reads;
 
@@ -33,6 +33,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const ATTEMPTS_MAX: u32 = 3;
 /// A save fails if no snapshot is in progress for this long, although it has requested one.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// A save that has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write {path}: {source}")]
+struct FailedSave {
+    path: String,
+    source: SaveError,
+}
 
 /// The save in progress, and the statistics of earlier ones.
 #[derive(Debug)]
@@ -59,6 +67,8 @@ pub struct RdbSaves {
     /// Whether SHUTDOWN had the option SAVE or NOSAVE.
     shutdown_option: Option<bool>,
     has_handled_shutdown: bool,
+    /// The failure of the final save of a node without persistence, until [`Self::advance`] stops the node with it.
+    data_loss: Option<FailedSave>,
 }
 
 #[derive(Debug)]
@@ -100,9 +110,13 @@ enum Target {
 
 impl RdbSaves {
     /// No saves yet, on a node that started at these times.
-    pub(crate) const fn new(started: Duration, started_ms: u64) -> Self {
+    pub(crate) const fn new(
+        directory: Option<RdbDirectory>,
+        started: Duration,
+        started_ms: u64,
+    ) -> Self {
         Self {
-            directory: None,
+            directory,
             current: None,
             begun: 0,
             succeeded: 0,
@@ -114,11 +128,8 @@ impl RdbSaves {
             loaded_keys: (0, 0),
             shutdown_option: None,
             has_handled_shutdown: false,
+            data_loss: None,
         }
-    }
-
-    pub(crate) fn set_directory(&mut self, directory: Option<RdbDirectory>) {
-        self.directory = directory;
     }
 
     /// Counts changes from this state on, which the node has recovered at its start.
@@ -229,91 +240,115 @@ impl RdbSaves {
         self.begun += 1;
         self.current = Some(Save { began: now, attempts: 0, cause, stage });
     }
-}
 
-impl<C: Clock> Shell<C> {
     /// Begins a save for SAVE or BGSAVE, and returns its number.
     ///
     /// # Errors
     /// A save is in progress.
-    pub(crate) fn begin_rdb_save(&mut self) -> Result<u64, ReplyError> {
-        match self.rdb_saves.current.as_mut().map(|save| &mut save.cause) {
-            None => Ok(self.begin_requested_save()),
+    pub(crate) fn request(
+        &mut self,
+        replica: &mut Replica,
+        front: &Frontend,
+    ) -> Result<u64, ReplyError> {
+        match self.current.as_mut().map(|save| &mut save.cause) {
+            None => Ok(self.begin_requested_save(replica, front)),
             Some(Cause::Flush { has_queued_save }) if !*has_queued_save => {
                 *has_queued_save = true;
-                Ok(self.rdb_saves.begun + 1)
+                Ok(self.begun + 1)
             }
             Some(_) => Err(errors::SAVING_ALREADY),
         }
     }
 
-    fn begin_requested_save(&mut self) -> u64 {
-        let index = self.index_at_once(Consistency::Linearizable);
-        let target = index.map_or_else(|| Target::Round(self.rounds.request()), Target::Index);
-        let stage = Stage::CatchingUp { target, deadline: self.deadline() };
-        self.rdb_saves.begin(self.clock.monotonic(), Cause::CommandOrRule, stage);
-        self.begin_read_round();
-        self.catch_up_for_save(target, self.deadline());
-        self.end_rest();
-        self.rdb_saves.begun
+    fn begin_requested_save(&mut self, replica: &mut Replica, front: &Frontend) -> u64 {
+        let index = replica.read_index(&front.env, Consistency::Linearizable);
+        let target =
+            index.map_or_else(|| Target::Round(replica.reads.request_round()), Target::Index);
+        let stage = Stage::CatchingUp { target, deadline: front.env.deadline() };
+        self.begin(front.env.now(), Cause::CommandOrRule, stage);
+        replica.begin_read_round();
+        self.catch_up_for_save(replica, front, target, front.env.deadline());
+        self.begun
     }
 
-    /// Moves the save in progress on, or begins one if the `save` rules ask for it.
-    pub(crate) fn advance_rdb_save(&mut self, now: Duration) {
-        let Some(save) = &self.rdb_saves.current else {
-            let rules = self.config.persistence.save_rules();
-            if self.can_save()
-                && !self.closing
-                && let Some(cause) = self.rdb_saves.take_cause(rules, &self.machine, now)
+    /// Moves the save in progress on, or begins one if the `save` rules ask for it. Returns whether a save has ended.
+    pub(crate) fn advance(
+        &mut self,
+        replica: &mut Replica,
+        front: &mut Frontend,
+        now: Duration,
+    ) -> bool {
+        let ended = |saves: &Self| saves.begun - u64::from(saves.current.is_some());
+        let before = ended(self);
+        self.step(replica, front, now);
+        if let Some(error) = self.data_loss.take() {
+            replica.stop(front, Err(FatalError::FinalSave(error.into())));
+        }
+        ended(self) > before
+    }
+
+    fn step(&mut self, replica: &mut Replica, front: &Frontend, now: Duration) {
+        let Some(save) = &self.current else {
+            let rules = front.env.config().persistence.save_rules();
+            if Self::can_save(replica, front)
+                && !front.lifecycle.is_closing()
+                && let Some(cause) = self.take_cause(rules, &replica.machine, now)
             {
-                self.begin_automatic_save(cause);
+                self.begin_automatic_save(replica, front, cause);
             }
             return;
         };
         match save.stage {
-            Stage::CatchingUp { target, deadline } => self.catch_up_for_save(target, deadline),
-            Stage::AwaitingSnapshot { .. } if self.snapshot.is_some() => self.await_snapshot(),
+            Stage::CatchingUp { target, deadline } => {
+                self.catch_up_for_save(replica, front, target, deadline);
+            }
+            Stage::AwaitingSnapshot { .. } if replica.snapshots.is_encoding() => {
+                self.await_snapshot(front);
+            }
             Stage::AwaitingSnapshot { deadline }
-                if now >= deadline || self.check_state_health().is_err() =>
+                if now >= deadline || replica.check_health().is_err() =>
             {
-                self.end_rdb_save(Err(
-                    "this node can't take a snapshot of its state now".to_owned()
-                ));
+                self.end(replica, front, Err(SaveError::NoSnapshot));
             }
             Stage::AwaitingSnapshot { .. } => {}
             // The save includes the snapshot, so that a client which waits for one knows that the log has been cut short.
             Stage::Writing { index, .. }
-                if self.status.snapshot_index() < index && self.is_saving() => {}
-            Stage::Writing { .. } => self.take_save_result(),
+                if replica.status().snapshot_index() < index && replica.is_saving() => {}
+            Stage::Writing { .. } => self.take_save_result(replica, front),
         }
     }
 
     /// Whether the state is complete and can be trusted.
-    fn can_save(&self) -> bool {
-        self.is_serving() && self.restore.is_none() && self.check_state_health().is_ok()
+    fn can_save(replica: &Replica, front: &Frontend) -> bool {
+        front.lifecycle.is_serving() && !replica.is_restoring() && replica.check_health().is_ok()
     }
 
-    fn begin_automatic_save(&mut self, cause: Cause) {
-        let now = self.clock.monotonic();
+    fn begin_automatic_save(&mut self, replica: &mut Replica, front: &Frontend, cause: Cause) {
+        let now = front.env.now();
         let stage = Stage::AwaitingSnapshot { deadline: now + SNAPSHOT_WAIT_MAX };
-        self.rdb_saves.begin(now, cause, stage);
-        self.save();
+        self.begin(now, cause, stage);
+        replica.request_snapshot();
     }
 
-    fn catch_up_for_save(&mut self, target: Target, deadline: Duration) {
+    fn catch_up_for_save(
+        &mut self,
+        replica: &mut Replica,
+        front: &Frontend,
+        target: Target,
+        deadline: Duration,
+    ) {
         let index = match target {
             Target::Index(index) => Some(index),
-            Target::Round(round) => self.rounds.index_of(round),
+            Target::Round(round) => replica.reads.index_of(round),
         };
-        if index.is_none() || index > self.readable() {
-            let has_leader = self.status.leader_id() != 0;
-            if has_leader && self.is_stalled() {
-                return self
-                    .end_rdb_save(Err("this node has not caught up with the leader".to_owned()));
+        if index.is_none() || index > replica.readable() {
+            let has_leader = replica.status().leader_id() != 0;
+            if has_leader && replica.is_stalled(&front.env) {
+                return self.end(replica, front, Err(SaveError::Lagging));
             }
-            if has_leader || self.clock.monotonic() < deadline {
+            if has_leader || front.env.now() < deadline {
                 // A later round may return a higher index, which a busy follower would never reach.
-                self.set_save_stage(Stage::CatchingUp {
+                self.set_stage(Stage::CatchingUp {
                     target: index.map_or(target, Target::Index),
                     deadline,
                 });
@@ -323,42 +358,47 @@ impl<C: Clock> Shell<C> {
                 "this node knows no leader. It saves what it has, which may lack the latest writes"
             );
         }
-        self.await_snapshot();
-        self.save();
+        self.await_snapshot(front);
+        replica.request_snapshot();
     }
 
-    fn await_snapshot(&mut self) {
-        self.set_save_stage(Stage::AwaitingSnapshot {
-            deadline: self.clock.monotonic() + SNAPSHOT_WAIT_MAX,
-        });
+    fn await_snapshot(&mut self, front: &Frontend) {
+        self.set_stage(Stage::AwaitingSnapshot { deadline: front.env.now() + SNAPSHOT_WAIT_MAX });
     }
 
-    fn set_save_stage(&mut self, stage: Stage) {
-        if let Some(save) = &mut self.rdb_saves.current {
+    fn set_stage(&mut self, stage: Stage) {
+        if let Some(save) = &mut self.current {
             save.stage = stage;
         }
     }
 
     /// Starts writing the file from the snapshot that has just begun, if a save waits for one.
-    pub(crate) fn copy_snapshot_to_file(&mut self, index: u64, reads: Reads) {
-        let awaits = self.rdb_saves.awaits_snapshot();
-        let Some(save) = self.rdb_saves.current.as_mut().filter(|_| awaits) else { return };
-        let log_bytes = self.config.segment_bytes
+    pub(crate) fn copy_snapshot_to_file(
+        &mut self,
+        replica: &mut Replica,
+        front: &Frontend,
+        index: u64,
+        reads: Reads,
+    ) {
+        let awaits = self.awaits_snapshot();
+        let Some(save) = self.current.as_mut().filter(|_| awaits) else { return };
+        let log_bytes = front.env.config().segment_bytes
             + LogConfig::default().reserve_bytes
-            + self.status.snapshot_bytes();
+            + replica.status().snapshot_bytes();
         let request = SaveRequest {
-            name: self.config.persistence.rdb_name().to_owned(),
+            name: front.env.config().persistence.rdb_name().to_owned(),
             reads,
-            free_bytes_min: if self.config.persistence.is_off() { 0 } else { log_bytes },
-            keeps_unknown_file: save.cause == Cause::Shutdown && !self.config.persistence.is_off(),
+            free_bytes_min: if front.env.config().persistence.is_off() { 0 } else { log_bytes },
+            keeps_unknown_file: save.cause == Cause::Shutdown
+                && !front.env.config().persistence.is_off(),
         };
         let (sender, result) = channel();
         save.attempts += 1;
-        save.stage = Stage::Writing { index, changes: self.machine.changes(), result };
-        self.rdb_saves.handled_flushes = self.machine.flushes();
+        save.stage = Stage::Writing { index, changes: replica.machine.changes(), result };
+        self.handled_flushes = replica.machine.flushes();
         // Without a directory or a thread the sender is dropped, which fails the save.
-        let Some(directory) = self.rdb_saves.directory.clone() else { return };
-        let snapshot = self.snapshot_copies.add_for_file();
+        let Some(directory) = self.directory.clone() else { return };
+        let snapshot = replica.snapshots.copy_to_file();
         let write = move || drop(sender.send(directory.save(&request, snapshot)));
         if let Err(error) =
             std::thread::Builder::new().name("steadfast-rdb".to_owned()).spawn(write)
@@ -367,35 +407,29 @@ impl<C: Clock> Shell<C> {
         }
     }
 
-    fn take_save_result(&mut self) {
-        let Some(Save { stage: Stage::Writing { result, .. }, attempts, .. }) =
-            &self.rdb_saves.current
+    fn take_save_result(&mut self, replica: &mut Replica, front: &Frontend) {
+        let Some(Save { stage: Stage::Writing { result, .. }, attempts, .. }) = &self.current
         else {
             return;
         };
         let result = match result.try_recv() {
             Err(TryRecvError::Empty) => return,
-            Err(TryRecvError::Disconnected) => {
-                Err("the thread that writes it has ended unexpectedly".to_owned())
+            Err(TryRecvError::Disconnected) => Err(SaveError::ThreadEnded),
+            Ok(Err(SaveError::Interrupted)) if *attempts < ATTEMPTS_MAX => {
+                self.await_snapshot(front);
+                return replica.request_snapshot();
             }
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(SaveError::Failed(why))) => Err(why),
-            Ok(Err(SaveError::Interrupted)) if *attempts >= ATTEMPTS_MAX => {
-                Err("its snapshot was abandoned each time".to_owned())
-            }
-            Ok(Err(SaveError::Interrupted)) => {
-                self.await_snapshot();
-                return self.save();
-            }
+            Ok(result) => result,
         };
-        self.end_rdb_save(result);
+        self.end(replica, front, result);
     }
 
-    fn end_rdb_save(&mut self, result: Result<(), String>) {
-        let (saves, now) = (&mut self.rdb_saves, self.clock.monotonic());
-        let Some(save) = saves.current.take() else { return };
-        let path = format!("{}/{}", self.config.dir, self.config.persistence.rdb_name());
-        let error = result.err().map(|why| format!("cannot write {path}: {why}"));
+    fn end(&mut self, replica: &mut Replica, front: &Frontend, result: Result<(), SaveError>) {
+        let now = front.env.now();
+        let save = self.current.take().expect("only a save in progress ends");
+        let path =
+            format!("{}/{}", front.env.config().dir, front.env.config().persistence.rdb_name());
+        let error = result.err().map(|source| FailedSave { path: path.clone(), source });
         let has_queued_save = save.cause == Cause::Flush { has_queued_save: true };
         if let Some(error) = &error {
             tracing::error!(
@@ -403,49 +437,48 @@ impl<C: Clock> Shell<C> {
             );
         } else if let Stage::Writing { changes, .. } = save.stage {
             tracing::info!("DB saved on disk: {path}"); // begins with Redis's words, which scripts wait for
-            (saves.saved_changes, saves.may_be_stale) = (Some(changes), false);
+            (self.saved_changes, self.may_be_stale) = (Some(changes), false);
             // A client that waits for LASTSAVE to change means the queued save.
             if !has_queued_save {
-                saves.last_success = (now, self.clock.wall_ms());
+                self.last_success = (now, front.env.wall_ms());
             }
-            saves.succeeded += 1;
+            self.succeeded += 1;
         }
-        saves.last_attempt = Some((now, now.saturating_sub(save.began), error.clone()));
+        self.last_attempt =
+            Some((now, now.saturating_sub(save.began), error.as_ref().map(ToString::to_string)));
         if has_queued_save {
-            self.begin_requested_save();
+            self.begin_requested_save(replica, front);
         }
-        self.look_at_awaited(false);
-        if let Some(error) =
-            error.filter(|_| save.cause == Cause::Shutdown && self.config.persistence.is_off())
-        {
-            self.stop(Err(format!("{error}. This node had no persistence, so its data are lost")));
+        if save.cause == Cause::Shutdown && front.env.config().persistence.is_off() {
+            self.data_loss = error;
         }
     }
 
     /// Whether the shutdown must keep the log open for a save. Cancels the save in progress, and begins the final one if it is due.
-    pub(crate) fn awaits_rdb_save_at_shutdown(&mut self) -> bool {
-        if self.rdb_saves.has_handled_shutdown {
-            return self.rdb_saves.current.is_some();
+    pub(crate) fn delays_shutdown(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
+        if self.has_handled_shutdown {
+            return self.current.is_some();
         }
-        if let Some(Save { stage: Stage::Writing { result, .. }, .. }) = &self.rdb_saves.current {
-            self.snapshot_copies.cancel_file();
+        if let Some(Save { stage: Stage::Writing { result, .. }, .. }) = &self.current {
+            replica.snapshots.cancel_file_copy();
             if matches!(result.try_recv(), Err(TryRecvError::Empty)) {
                 return true; // the thread is removing its temporary file
             }
         }
-        (self.rdb_saves.current, self.rdb_saves.has_handled_shutdown) = (None, true);
-        let persistence = &self.config.persistence;
-        let option =
-            self.rdb_saves.shutdown_option.or_else(|| match self.process.stop_cause()? {
-                StopCause::ShutdownNosave => Some(false),
-                signal => persistence.saves_on_signal(signal == StopCause::Interrupt),
-            });
-        if !option.unwrap_or_else(|| !persistence.save_rules().is_empty()) || !self.can_save() {
+        (self.current, self.has_handled_shutdown) = (None, true);
+        let persistence = &front.env.config().persistence;
+        let option = self.shutdown_option.or_else(|| match front.env.process().stop_cause()? {
+            StopCause::ShutdownNosave => Some(false),
+            signal => persistence.saves_on_signal(signal == StopCause::Interrupt),
+        });
+        if !option.unwrap_or_else(|| !persistence.save_rules().is_empty())
+            || !Self::can_save(replica, front)
+        {
             return false;
         }
         tracing::info!("Saving the final RDB snapshot before exiting.");
-        self.send(Intake::HandOver { to: None }); // clients that follow the leader need not wait for the save
-        self.begin_automatic_save(Cause::Shutdown);
+        replica.raft.send(Intake::HandOver { to: None }); // clients that follow the leader need not wait for the save
+        self.begin_automatic_save(replica, front, Cause::Shutdown);
         true
     }
 }

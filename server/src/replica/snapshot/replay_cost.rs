@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use steadfast_core::base::cost::INSTRUCTIONS_PER_SECOND;
 use steadfast_replication::api::Intake;
-use steadfast_replication::ports::Clock;
 
-use crate::commands::NodeFacts;
-use crate::event_loop::Shell;
+use crate::frontend::Frontend;
+use crate::replica::Replica;
 
 /// The estimated instructions to write one byte of the state to a snapshot.
 const SNAPSHOT_INSTRUCTIONS_PER_BYTE: u64 = 1;
@@ -23,7 +22,7 @@ const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Estimates the work, in script instructions, of replaying the log after the newest snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct ReplayWork {
+pub(super) struct ReplayWork {
     instructions: u64,
     /// The index of the snapshot that began last, and the part of `instructions` that it covers once it is durable.
     snapshot: Option<(u64, u64)>,
@@ -38,23 +37,23 @@ struct Shutdown {
 
 impl ReplayWork {
     /// Adds applied entries that had `payload_bytes` and whose commands cost `instructions`.
-    pub(crate) const fn add(&mut self, payload_bytes: usize, instructions: u64) {
+    pub(super) const fn add(&mut self, payload_bytes: usize, instructions: u64) {
         self.instructions =
             self.instructions.saturating_add(instructions.saturating_add(payload_bytes as u64));
     }
 
     /// Records that a snapshot of the state at `index` has begun.
-    pub(crate) fn begin_snapshot(&mut self, index: u64, durable_index: u64) {
+    pub(super) fn begin_snapshot(&mut self, index: u64, durable_index: u64) {
         self.snapshot = Some((index, self.remaining(durable_index)));
     }
 
     /// Records that a snapshot has replaced the state.
-    pub(crate) const fn reset(&mut self) {
+    pub(super) const fn reset(&mut self) {
         (self.instructions, self.snapshot) = (0, None);
     }
 
     /// Records that a shutdown has begun, unless one has begun before.
-    pub(crate) fn begin_shutdown(&mut self, now: Duration) {
+    pub(super) fn begin_shutdown(&mut self, now: Duration) {
         self.shutdown.get_or_insert(Shutdown {
             deadline: now + SHUTDOWN_WAIT_MAX,
             has_requested_snapshot: false,
@@ -85,36 +84,43 @@ const fn is_due_at_shutdown(replay_instructions: u64, state_bytes: u64) -> bool 
         && snapshot_instructions < SHUTDOWN_WAIT_MAX.as_secs() * INSTRUCTIONS_PER_SECOND
 }
 
-impl<C: Clock> Shell<C> {
+impl Replica {
     /// Requests a snapshot if the log has become expensive to replay.
-    pub(crate) fn limit_replay_work(&mut self) {
+    pub(crate) fn limit_replay_work(&mut self, front: &Frontend) {
         // Replication publishes a snapshot's index before it reports the end of the snapshot, so the index is read second.
-        if self.closing
-            || self.restore.is_some()
+        if front.lifecycle.is_closing()
+            || self.is_restoring()
             || self.is_saving()
-            || self.check_state_health().is_err()
+            || self.check_health().is_err()
         {
             return;
         }
-        let work = self.replay_work.remaining(self.status.snapshot_index());
-        if is_due(work, self.machine.used_bytes(), self.origin.node) {
-            self.save();
+        let work = self.snapshots.replay_work.remaining(self.status().snapshot_index());
+        if is_due(work, self.machine.used_bytes(), self.node_id()) {
+            self.request_snapshot();
         }
     }
 
+    /// Starts the time for which a shutdown may wait for a snapshot, unless it is running already.
+    pub(crate) fn begin_shutdown(&mut self, now: Duration) {
+        self.snapshots.replay_work.begin_shutdown(now);
+    }
+
     /// Whether the shutdown should keep the log open for a snapshot. Requests that snapshot, once.
-    pub(crate) fn awaits_last_snapshot(&mut self) -> bool {
-        if self.config.persistence.is_off() {
+    pub(crate) fn awaits_last_snapshot(&mut self, front: &Frontend) -> bool {
+        if front.env.config().persistence.is_off() {
             return false;
         }
-        if self.check_state_health().is_err() {
+        if self.check_health().is_err() {
             return false; // a replay from the older snapshot may still give the right state
         }
         let is_saving = self.is_saving();
-        let work = self.replay_work.remaining(self.status.snapshot_index());
-        let Some(shutdown) = &mut self.replay_work.shutdown else { return false };
+        let work = self.snapshots.replay_work.remaining(self.status().snapshot_index());
+        let is_restoring = self.is_restoring();
+        let shutdown = self.snapshots.replay_work.shutdown.as_mut();
+        let Some(shutdown) = shutdown else { return false }; // the node has failed
         let is_possible =
-            self.serving && self.restore.is_none() && self.clock.monotonic() < shutdown.deadline;
+            front.lifecycle.has_started() && !is_restoring && front.env.now() < shutdown.deadline;
         if !is_possible || !is_due_at_shutdown(work, self.machine.used_bytes()) {
             return false;
         }
@@ -125,8 +131,8 @@ impl<C: Clock> Shell<C> {
             return false; // the snapshot has failed, or other nodes have written more since it began
         }
         tracing::info!("saving a snapshot to shorten the next start");
-        self.send(Intake::HandOver { to: None }); // clients that follow the leader need not wait for the snapshot
-        self.save();
+        self.raft.send(Intake::HandOver { to: None }); // clients that follow the leader need not wait for the snapshot
+        self.request_snapshot();
         true
     }
 }

@@ -2,22 +2,19 @@
 //! and no faster than the disk takes them. What changes meanwhile is kept as it was by the state machine: the more that is, the more is
 //! written at a time, and where it takes more memory than there is beside the data, the snapshot comes first.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_replication::api::Intake;
-use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::{PIECES_MAX, Piece};
-use tokio::sync::{Notify, mpsc};
-use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::sync::mpsc;
 
-use super::receivers;
+use super::Snapshots;
 use crate::config::Config;
-use crate::event_loop::{SharedShell, Shell};
+use crate::frontend::Frontend;
 use crate::redis_format::Reads;
+use crate::replica::Replica;
 
 /// Rest after a step, in multiples of what the step took: the event loop spends at most a quarter of its time on a snapshot, but for what
 /// writes make it owe.
@@ -28,168 +25,171 @@ const STEP_FACTOR_MAX: usize = 4;
 /// After this many snapshots in a row were abandoned to free memory, writes wait until the next one is complete.
 const ABANDONED_MAX: u32 = 2;
 
-/// Writes one snapshot after another, as they begin.
-pub(crate) async fn write<C: Clock>(shell: SharedShell<C>, begun: Rc<Notify>) {
-    loop {
-        begun.notified().await;
-        let mut owed = 0;
-        loop {
-            let Some(pieces) = shell.borrow().snapshot.clone() else { break };
-            receivers::wait_for_capacity(&shell).await;
-            let room = pieces.clone().reserve_owned().await;
-            let bytes = next_step(&shell.borrow().config, &mut owed);
-            let took = shell.borrow_mut().step_snapshot(&pieces, room.ok(), bytes);
-            shell.borrow_mut().reclaim(); // what was kept for it, and is written
-            let strain = shell.borrow().snapshot_strain();
-            shell.borrow().wakes.snapshot_stepped.notify_one();
-            if shell.borrow().batches.has_waiting() {
-                shell.borrow().wakes.flush.notify_one(); // they may have waited for this step
-            }
-            let Some(took) = took else { break };
-            if owed > 0 {
-                continue;
-            }
-            let kept = shell.borrow().machine.frozen_bytes();
-            let strain = if shell.borrow().closing { 1.0 } else { strain }; // no client needs the pause
-            match (took * REST).max(REST_MIN).mul_f64(1.0 - strain.min(1.0)) {
-                Duration::ZERO => yield_now().await,
-                rest => sleep(rest).await,
-            }
-            let shell = shell.borrow();
-            owed = owed_for(&shell.config, shell.machine.frozen_bytes().saturating_sub(kept));
+/// Decides how large the steps of a snapshot are, and how long the pauses between them.
+#[derive(Default)]
+pub(crate) struct Pace {
+    /// The bytes to write before the next pause.
+    owed: usize,
+}
+
+impl Pace {
+    /// The bytes of the next step.
+    pub(crate) fn next_step(&mut self, config: &Config) -> usize {
+        let usual = config.snapshot_step_bytes;
+        let bytes = self.owed.clamp(usual, STEP_FACTOR_MAX * usual);
+        self.owed = self.owed.saturating_sub(bytes);
+        bytes
+    }
+
+    /// The pause after a step that `took` this long, given [`Replica::snapshot_strain`]. `None` if the next step follows at once.
+    pub(crate) fn pause(&self, took: Duration, strain: f64) -> Option<Duration> {
+        (self.owed == 0).then(|| (took * REST).max(REST_MIN).mul_f64(1.0 - strain.min(1.0)))
+    }
+
+    /// Records that writes made the state keep `bytes` during a pause. Keeping a key costs several times as much as writing it: under many
+    /// writes, a snapshot that took one step per pause would end up copying nearly all keys.
+    pub(crate) fn note_kept(&mut self, config: &Config, bytes: u64) {
+        let most = PIECES_MAX * STEP_FACTOR_MAX * config.snapshot_step_bytes;
+        self.owed = usize::try_from(bytes.saturating_mul(config.snapshot_pace))
+            .map_or(most, |owed| owed.min(most));
+    }
+}
+
+impl Replica {
+    pub(crate) const fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+
+    /// Requests a snapshot, which begins as soon as none is in progress.
+    pub(crate) fn request_snapshot(&mut self) {
+        self.snapshots.is_requested = true;
+        self.raft.request_snapshot();
+    }
+
+    /// Whether a snapshot is requested, being encoded, or not yet durable.
+    pub(crate) fn is_saving(&self) -> bool {
+        self.snapshots.is_requested || self.snapshots.is_encoding() || self.status().is_saving()
+    }
+
+    /// Records that the snapshot has waited for a receiver of a copy. A client that delays writes or a shutdown for long is dropped.
+    pub(crate) fn note_snapshot_delay(&mut self, front: &Frontend, delay: Duration) {
+        if self.snapshot_strain(front.env.config()) >= 1.0 || front.lifecycle.is_closing() {
+            self.snapshots.copies.note_write_delay(delay);
         }
-        shell.borrow_mut().snapshot_copies.clear();
     }
-}
 
-/// Bytes that are written without a rest, because so many were kept in the last one. To keep a key costs several times what it costs to
-/// write it: under many writes a snapshot that takes a step a turn would end with nearly all of them copied.
-fn owed_for(config: &Config, kept: u64) -> usize {
-    let most = PIECES_MAX * STEP_FACTOR_MAX * config.snapshot_step_bytes;
-    usize::try_from(kept.saturating_mul(config.snapshot_pace)).map_or(most, |owed| owed.min(most))
-}
-
-/// Bytes of the next step, which are taken off what is owed.
-fn next_step(config: &Config, owed: &mut usize) -> usize {
-    let usual = config.snapshot_step_bytes;
-    let bytes = (*owed).clamp(usual, STEP_FACTOR_MAX * usual);
-    *owed = owed.saturating_sub(bytes);
-    bytes
-}
-
-/// Waits until the next entries may change the state: where memory is short, each of them comes behind the next step of the snapshot.
-pub(crate) async fn come_first<C: Clock>(shell: &SharedShell<C>, stepped: &Notify) {
-    while shell.borrow().snapshot_strain() >= 1.0 {
-        stepped.notified().await;
+    /// Closes the channels of all copies, because the snapshot has ended.
+    pub(crate) fn end_snapshot_copies(&mut self) {
+        self.snapshots.copies.clear();
     }
-}
 
-impl<C: Clock> Shell<C> {
-    /// Begins to write down the state as it is now.
-    pub(crate) fn begin_snapshot(&mut self, pieces: mpsc::Sender<Piece>) {
-        if self.batches.parcels_inflight() > 0 {
+    /// Begins to encode the present state into `pieces`. Returns its index and which Redis can read it, unless the snapshot is skipped.
+    pub(crate) fn begin_snapshot(
+        &mut self,
+        front: &mut Frontend,
+        pieces: mpsc::Sender<Piece>,
+        is_for_file: bool,
+    ) -> Option<(u64, Reads)> {
+        if self.proposals.parcels_inflight() > 0 {
             coverage::reached(Mark::SnapshotWhileWriting);
         }
         if self.machine.next_deadline().is_some() {
             coverage::reached(Mark::SnapshotWithDeadlines);
         }
-        self.save_asked = false;
-        let is_read = self.rdb_saves.awaits_snapshot() || self.dumps.are_promised();
-        if self.config.persistence.is_off() && !is_read {
-            return self.skip_snapshot(&pieces);
+        self.snapshots.is_requested = false;
+        let is_read = is_for_file || self.snapshots.dumps.are_promised();
+        if front.env.config().persistence.is_off() && !is_read {
+            self.skip_snapshot(&pieces);
+            return None;
         }
-        let began = self.clock.monotonic();
-        self.machine.limit_memory(self.config.apply_bytes_max());
+        let began = front.env.now();
+        self.machine.limit_memory(front.env.config().apply_bytes_max());
         let index = self.machine.begin_snapshot();
-        self.note_step(began);
-        self.replay_work.begin_snapshot(index, self.status.snapshot_index());
+        front.stats.note_snapshot_step(began, front.env.now());
+        self.snapshots.replay_work.begin_snapshot(index, self.status().snapshot_index());
         let reads = Reads::of(&self.machine);
-        self.snapshot_copies.clear();
-        self.copy_snapshot_to_file(index, reads);
-        self.note_snapshot_for_dumps(index, reads);
-        self.activity.saves.begin(began);
-        self.send(Intake::SnapshotBegun { index });
-        self.snapshot = Some(pieces);
-        self.wakes.snapshot.notify_one();
+        self.snapshots.copies.clear();
+
+        self.note_snapshot_for_dumps(front, index, reads);
+        front.stats.activity.saves.begin(began);
+        self.raft.send(Intake::SnapshotBegun { index });
+        self.snapshots.output = Some(pieces);
+        self.snapshots.begun.notify_one();
+        Some((index, reads))
     }
 
     /// Hands replication an empty snapshot, after which it forgets its log. A node without persistence would never read a real one.
     fn skip_snapshot(&mut self, pieces: &mpsc::Sender<Piece>) {
         let index = self.machine.applied_index();
-        self.replay_work.reset();
-        self.send(Intake::SnapshotBegun { index });
+        self.snapshots.replay_work.reset();
+        self.raft.send(Intake::SnapshotBegun { index });
         drop(pieces.try_send(Piece { bytes: Bytes::new(), is_last: true })); // fails only if replication has ended
     }
 
     /// How much of the memory is used up that what a snapshot under way keeps may take: from 1 on writes wait for it, and the nearer to
     /// that, the faster it is written. Otherwise a node whose data fill its memory would need as much again.
-    pub(crate) fn snapshot_strain(&self) -> f64 {
-        if self.snapshot.is_some() && self.machine.abandoned_snapshots() >= ABANDONED_MAX {
+    pub(crate) fn snapshot_strain(&self, config: &Config) -> f64 {
+        if self.snapshots.is_encoding() && self.machine.abandoned_snapshots() >= ABANDONED_MAX {
             return 1.0;
         }
         let kept = self.machine.frozen_bytes();
-        let Some(limit) = self.config.snapshot_room_bytes().filter(|_| kept > 0) else {
+        let Some(limit) = config.snapshot_room_bytes().filter(|_| kept > 0) else {
             return 0.0;
         };
         let used = self.machine.used_bytes();
         kept as f64 / (limit.saturating_sub(used) as f64).max(1.0)
     }
 
-    /// One step of the snapshot that goes into `pieces`; answers what it took, or none at the end, or if that one is of no use any more.
-    fn step_snapshot(
+    /// Encodes about `bytes` of the snapshot that goes into `pieces`. Returns how long that took, or `None` if the snapshot has ended.
+    pub(crate) fn step_snapshot(
         &mut self,
+        front: &mut Frontend,
         pieces: &mpsc::Sender<Piece>,
         room: Option<mpsc::OwnedPermit<Piece>>,
         bytes: usize,
     ) -> Option<Duration> {
-        let current = self.snapshot.as_ref()?;
+        let current = self.snapshots.output.as_ref()?;
         if !current.same_channel(pieces) {
             return Some(Duration::ZERO); // another has begun meanwhile
         }
         let Some(room) = room else {
             self.machine.abandon_snapshot();
-            self.snapshot = None;
+            self.snapshots.output = None;
             return None;
         };
-        let began = self.clock.monotonic();
+        let began = front.env.now();
         let Some(step) = self.machine.step_snapshot(bytes) else {
             tracing::info!(
                 "the snapshot in progress was abandoned because a request needed its memory; starting another"
             );
-            self.snapshot = None;
-            self.save_asked = true;
-            self.send(Intake::Save);
+            self.snapshots.output = None;
+            self.snapshots.is_requested = true;
+            self.raft.send(Intake::Save);
             return None;
         };
         let (bytes, is_last) = match step {
             Ok(step) => step,
             Err(decay) => {
-                self.snapshot = None;
-                self.decayed(decay);
+                self.snapshots.output = None;
+                self.stop(front, Err(decay.into()));
                 return None;
             }
         };
-        let took = self.note_step(began);
-        self.note_snapshot_progress();
-        self.activity.saves.keeps(self.machine.frozen_bytes());
+        let took = front.stats.note_snapshot_step(began, front.env.now());
+        if self.snapshot_strain(front.env.config()) >= 1.0 {
+            self.progress.note(); // writes are waiting for this snapshot
+        }
+        front.stats.activity.saves.keeps(self.machine.frozen_bytes());
         if !bytes.is_empty() || is_last {
             let bytes = Bytes::from(bytes);
-            self.snapshot_copies.send(&bytes);
+            self.snapshots.copies.send(&bytes);
             room.send(Piece { bytes, is_last });
         }
         if is_last {
-            self.snapshot = None;
+            self.snapshots.output = None;
             return None;
         }
         Some(took)
-    }
-
-    pub(crate) fn note_step(&mut self, began: Duration) -> Duration {
-        let now = self.clock.monotonic();
-        let took = now.saturating_sub(began);
-        self.activity.note_event("snapshot-step", took, now);
-        self.figures.snapshot_step_max = self.figures.snapshot_step_max.max(took);
-        took
     }
 }
 
@@ -202,10 +202,11 @@ mod tests {
     fn steps_keep_pace_with_writes() {
         let config = Config::default();
         let kibibytes = |kept| {
-            let mut owed = owed_for(&config, kept);
-            let mut steps = vec![next_step(&config, &mut owed) >> 10];
-            while owed > 0 {
-                steps.push(next_step(&config, &mut owed) >> 10);
+            let mut pace = Pace::default();
+            pace.note_kept(&config, kept);
+            let mut steps = vec![pace.next_step(&config) >> 10];
+            while pace.owed > 0 {
+                steps.push(pace.next_step(&config) >> 10);
             }
             steps
         };

@@ -12,25 +12,25 @@ const SAMPLES_MAX: usize = 160;
 
 /// The worst of a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Seconds since the Unix epoch.
-    pub second: u64,
+    pub(crate) second: u64,
     /// How long it took, in milliseconds.
-    pub millis: u64,
+    pub(crate) millis: u64,
 }
 
 /// One kind.
 #[derive(Debug, Default)]
-pub struct Event {
+pub(crate) struct Event {
     /// The oldest first; there is always one.
     samples: VecDeque<Sample>,
     /// The worst since it was reset, in milliseconds.
-    pub worst: u64,
+    pub(crate) worst: u64,
 }
 
 /// See the file's head.
 #[derive(Debug, Default)]
-pub struct Latency {
+pub(crate) struct Latency {
     events: BTreeMap<&'static str, Event>,
     /// What takes less is not noted; the longest time there is, if nothing is.
     pub(super) threshold: Duration,
@@ -38,12 +38,12 @@ pub struct Latency {
 
 impl Event {
     /// The last ones, the oldest first.
-    pub fn samples(&self) -> impl ExactSizeIterator<Item = Sample> {
+    pub(crate) fn samples(&self) -> impl ExactSizeIterator<Item = Sample> {
         self.samples.iter().copied()
     }
 
     /// The newest.
-    pub fn latest(&self) -> Sample {
+    pub(crate) fn latest(&self) -> Sample {
         self.samples.back().copied().unwrap_or(Sample { second: 0, millis: 0 })
     }
 
@@ -73,29 +73,29 @@ impl Latency {
     }
 
     /// Whether anything is noted.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.threshold != Duration::MAX
     }
 
     /// All kinds that were noted, by name.
-    pub fn events(&self) -> impl ExactSizeIterator<Item = (&'static str, &Event)> {
+    pub(crate) fn events(&self) -> impl ExactSizeIterator<Item = (&'static str, &Event)> {
         self.events.iter().map(|(name, event)| (*name, event))
     }
 
     /// One kind.
-    pub fn event(&self, name: &[u8]) -> Option<(&'static str, &Event)> {
+    pub(crate) fn event(&self, name: &[u8]) -> Option<(&'static str, &Event)> {
         self.events().find(|(own, _)| own.as_bytes() == name)
     }
 
     /// Forgets these kinds, or all if none is named; answers how many there were.
-    pub fn reset(&mut self, names: &[&[u8]]) -> usize {
+    pub(crate) fn reset(&mut self, names: &[&[u8]]) -> usize {
         let before = self.events.len();
         self.events.retain(|own, _| !names.is_empty() && !names.contains(&own.as_bytes()));
         before - self.events.len()
     }
 
     /// LATENCY GRAPH; none for a kind that was not noted.
-    pub fn graph(&self, name: &[u8], now: u64) -> Option<String> {
+    pub(crate) fn graph(&self, name: &[u8], now: u64) -> Option<String> {
         let (name, event) = self.event(name)?;
         let all = || event.samples().map(|sample| sample.millis);
         let (high, low) = (all().max().unwrap_or(0), all().min().unwrap_or(0));
@@ -108,7 +108,7 @@ impl Latency {
     }
 
     /// LATENCY DOCTOR: Redis's words, but for what is to be done, which is another thing here.
-    pub fn report(&self, now: u64) -> String {
+    pub(crate) fn report(&self, now: u64) -> String {
         if !self.is_on() && self.events.is_empty() {
             return IS_OFF.to_owned();
         }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
 use steadfast_replication::ports::Net;
-use steadfast_server::event_loop::listeners::Listeners;
+use steadfast_server::ports::Listeners;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 

@@ -1,13 +1,15 @@
 //! How a client's output grows: the size of each reply is checked against the memory budget before the reply is copied.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use steadfast_core::base::reply::Reply;
 
-use super::Line;
-use super::budget::{Need, Verdict};
+use super::{ReplyQueue, State};
+use crate::client::READ_BYTES;
+use crate::client::budget::{Need, Verdict};
+use crate::config::limits::OutputLimit;
 use crate::errors;
-use crate::event_loop::connection::READ_BYTES;
 use crate::resp::{Protocol, encode, encoded_bytes_max};
 
 /// A reply or an error up to these sizes is always accepted. Their number is bounded, because a connection runs one command at a time
@@ -21,10 +23,112 @@ const BACKLOG_BYTES_MIN: usize = 64 << 10;
 /// The buffer doubles up to this size. A larger one grows by this much or by an eighth, and shrinks as it is sent.
 const LARGE_BUFFER_BYTES: usize = 1 << 20;
 
-impl Line {
+impl ReplyQueue {
+    /// Appends a message. It follows all replies whose effects came before it: later commands have not been applied yet.
+    pub(crate) fn push(
+        &mut self,
+        protocol: Protocol,
+        message: &Reply<'_>,
+        limit: OutputLimit,
+        now: Duration,
+    ) {
+        if self.is(State::MUTED) || self.is(State::ABANDONED) {
+            return;
+        }
+        let fits = if self.is(State::EXECUTING) {
+            self.append_last(protocol, message)
+        } else {
+            self.append_message(protocol, message)
+        };
+        if !fits {
+            self.evict();
+        }
+        self.bound(limit, now);
+        self.wake();
+    }
+
+    /// Appends a message for a client that also gets replies of any size. Only its messages count against the hard limit.
+    pub(crate) fn tell(
+        &mut self,
+        protocol: Protocol,
+        message: &Reply<'_>,
+        limit: OutputLimit,
+        now: Duration,
+    ) {
+        let before = self.unsent() + self.held_bytes;
+        self.push(protocol, message, OutputLimit::default(), now);
+        let added = (self.unsent() + self.held_bytes).saturating_sub(before);
+        self.told_bytes = self.told_bytes.min(before) + added; // it has taken the rest
+        if limit.hard_bytes > 0 && self.told_bytes as u64 > limit.hard_bytes {
+            self.state.insert(State::OVER_OUTPUT_LIMIT);
+            self.abandon();
+        }
+    }
+
+    /// Abandons the connection if its unsent output exceeds `limit`.
+    pub(crate) fn bound(&mut self, limit: OutputLimit, now: Duration) {
+        let unsent = (self.unsent() + self.held_bytes) as u64;
+        let exceeds = |bytes: u64| bytes > 0 && unsent > bytes;
+        let mut is_over = exceeds(limit.hard_bytes);
+        if exceeds(limit.soft_bytes) {
+            let since = *self.soft_since.get_or_insert(now);
+            is_over |= now.saturating_sub(since) > limit.soft_time;
+        } else {
+            self.soft_since = None;
+        }
+        if is_over && !self.is(State::ABANDONED) {
+            self.state.insert(State::OVER_OUTPUT_LIMIT);
+            self.abandon();
+            self.wake();
+        }
+    }
+
+    /// The number of output bytes that have not been sent.
+    pub(crate) fn unsent(&self) -> usize {
+        self.output.len() - self.sent
+    }
+
+    /// Forgets what has left, if that is most of the output: a client that takes some all the time may never take the last of it.
+    pub(crate) fn forget_sent(&mut self) {
+        if self.sent == self.output.len() {
+            self.output.clear();
+            self.sent = 0;
+        } else if self.sent * 2 >= self.output.len() {
+            self.output.drain(..self.sent);
+            self.sent = 0;
+        }
+    }
+
+    /// The output that has not been sent.
+    #[inline]
+    pub(crate) fn unsent_output(&self) -> &[u8] {
+        &self.output[self.sent..]
+    }
+
+    /// The length of the output buffer, including a part that was sent and not yet dropped.
+    #[inline]
+    pub(crate) fn output_bytes(&self) -> usize {
+        self.output.len()
+    }
+
+    /// Records that the socket has accepted `bytes` of the output.
+    #[inline]
+    pub(crate) fn mark_sent(&mut self, bytes: usize) {
+        self.sent += bytes;
+        debug_assert!(self.sent <= self.output.len(), "only existing output is sent");
+        self.account.note_sent();
+    }
+
+    /// The output buffer, for a dump. Its memory is charged to the session.
+    pub(in crate::client) fn raw_output(&mut self) -> &mut Vec<u8> {
+        &mut self.output
+    }
+
     /// Closes the connection to free memory.
     pub(crate) fn evict(&mut self) {
-        self.evicted |= !self.overrun;
+        if !self.is(State::ABANDONED) {
+            self.state.insert(State::EVICTED);
+        }
         self.abandon();
         self.wake();
     }
@@ -48,8 +152,8 @@ impl Line {
     pub(crate) fn release_buffers(&mut self) {
         if !self.account.budget().is_plentiful() {
             self.output.shrink_to(2 * self.output.len());
-            if self.places.is_empty() {
-                self.places = VecDeque::new();
+            if self.slots.is_empty() {
+                self.slots = VecDeque::new();
             }
         } else if self.output.is_empty() {
             self.output.shrink_to(READ_BYTES);
@@ -119,13 +223,13 @@ impl Line {
     /// Encodes a reply that has to wait for earlier ones, or returns `None` if it does not fit.
     pub(super) fn hold(&mut self, protocol: Protocol, reply: &Reply<'_>) -> Option<Vec<u8>> {
         let size = encoded_bytes_max(reply, protocol);
-        if self.overrun || !is_small(reply, size) && !self.account.claim(size) {
+        if self.is(State::ABANDONED) || !is_small(reply, size) && !self.account.claim(size) {
             return None;
         }
         let mut bytes = Vec::with_capacity(size);
         encode(reply, protocol, &mut bytes);
         self.held_bytes += bytes.len();
-        self.overrun = self.held_bytes + self.unsent() > super::UNTAKEN_BYTES_MAX;
+        self.state.set(State::ABANDONED, self.held_bytes + self.unsent() > super::UNSENT_BYTES_MAX);
         self.recharge();
         Some(bytes)
     }
@@ -133,7 +237,7 @@ impl Line {
     /// Moves a reply that was held into the output.
     pub(super) fn append_held(&mut self, bytes: Vec<u8>) {
         self.held_bytes -= bytes.len();
-        if self.overrun {
+        if self.is(State::ABANDONED) {
             return;
         }
         if self.missing(bytes.len()) > 0 && self.output.is_empty() {
@@ -150,11 +254,11 @@ impl Line {
     /// Updates the charge for the output, the held replies and the commands that wait.
     #[inline]
     pub(super) fn recharge(&self) {
-        let slots = self.places.capacity() * size_of::<super::Place>();
+        let slots = self.slots.capacity() * size_of::<super::Slot>();
         let commands = self.read_bytes + self.plan_bytes;
         let bytes = self.output.capacity() + self.held_bytes + commands + slots;
         // The account of a connection that has ended stays closed.
-        self.account.set_output(if self.overrun { 0 } else { bytes });
+        self.account.set_output(if self.is(State::ABANDONED) { 0 } else { bytes });
     }
 
     /// The capacity that the output lacks for `bytes` more.

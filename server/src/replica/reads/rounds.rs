@@ -16,7 +16,7 @@ type Batch<R> = Vec<(Duration, R)>;
 
 /// The reads that wait. `R` names one of them.
 #[derive(Debug)]
-pub(crate) struct Rounds<R> {
+pub(super) struct Rounds<R> {
     round: u64,
     /// Whether the next round is to begin even without a read.
     is_requested: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Rounds<R> {
 }
 
 impl<R> Rounds<R> {
-    pub(crate) const fn new() -> Self {
+    pub(super) const fn new() -> Self {
         Self {
             round: 0,
             is_requested: false,
@@ -44,13 +44,13 @@ impl<R> Rounds<R> {
     }
 
     /// Whether none waits.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         let asks = self.underway.is_some() || !self.gathering.is_empty();
         !asks && self.confirmed.is_empty() && self.ticks.is_empty()
     }
 
     /// A read that needs an index. It belongs to the next round, never to one that has begun.
-    pub(crate) fn join(&mut self, deadline: Duration, read: R) {
+    pub(super) fn join(&mut self, deadline: Duration, read: R) {
         match &mut self.underway {
             Some(underway) if is_planted(Canary::ReadJoinsRound) => underway.push((deadline, read)),
             _ => self.gathering.push((deadline, read)),
@@ -58,18 +58,18 @@ impl<R> Rounds<R> {
     }
 
     /// Requests a round without a read, and returns its number for [`Self::index_of`].
-    pub(crate) const fn request(&mut self) -> u64 {
+    pub(super) const fn request(&mut self) -> u64 {
         self.is_requested = true;
         self.round + 1
     }
 
     /// A read index that is valid for `round`, once that round or a later one has been answered.
-    pub(crate) fn index_of(&self, round: u64) -> Option<u64> {
+    pub(super) fn index_of(&self, round: u64) -> Option<u64> {
         (self.answered.0 >= round).then_some(self.answered.1)
     }
 
     /// Begins a round if one is wanted and none is under way; answers its number, which is never used again.
-    pub(crate) fn begin(&mut self) -> Option<u64> {
+    pub(super) fn begin(&mut self) -> Option<u64> {
         if self.gathering.is_empty() && !self.is_requested || self.underway.is_some() {
             return None;
         }
@@ -81,19 +81,24 @@ impl<R> Rounds<R> {
 
     /// `round` was answered with `index`: hands each of its reads to `confirm`, and keeps them until the state is there.
     /// Does nothing if it is not the round under way.
-    pub(crate) fn finish(&mut self, round: u64, index: u64, confirm: impl FnMut(&R)) {
+    pub(super) fn finish(&mut self, round: u64, index: u64, confirm: impl FnMut(&R)) {
         if round != self.round {
             return;
         }
         let Some(reads) = self.underway.take() else { return };
+        assert!(self.answered.0 < round, "each read round is answered once, in order");
         self.answered = (round, index);
         reads.iter().map(|(_, read)| read).for_each(confirm);
         let at = self.confirmed.partition_point(|(other, _)| *other <= index);
         self.confirmed.insert(at, (index, reads));
+        debug_assert!(
+            self.confirmed.iter().is_sorted_by_key(|(index, _)| index),
+            "reads wait in the order of their indexes"
+        );
     }
 
     /// A read whose index is known from the beginning.
-    pub(crate) fn await_index(&mut self, index: u64, deadline: Duration, read: R) {
+    pub(super) fn await_index(&mut self, index: u64, deadline: Duration, read: R) {
         let at = self.confirmed.partition_point(|(other, _)| *other <= index);
         match at.checked_sub(1).and_then(|last| self.confirmed.get_mut(last)) {
             Some((other, reads)) if *other == index => reads.push((deadline, read)),
@@ -102,20 +107,20 @@ impl<R> Rounds<R> {
     }
 
     /// The state is at `applied`: the next batch of reads that can run, if there is one.
-    pub(crate) fn reached(&mut self, applied: u64) -> Option<impl Iterator<Item = R> + use<R>> {
+    pub(super) fn reached(&mut self, applied: u64) -> Option<impl Iterator<Item = R> + use<R>> {
         self.confirmed.front().filter(|(wanted, _)| *wanted <= applied)?;
         let (_, reads) = self.confirmed.pop_front()?;
         Some(reads.into_iter().map(|(_, read)| read))
     }
 
     /// A read that needs the log's time to reach `stamp`.
-    pub(crate) fn await_stamp(&mut self, stamp: UnixMillis, deadline: Duration, read: R) {
+    pub(super) fn await_stamp(&mut self, stamp: UnixMillis, deadline: Duration, read: R) {
         self.ticks.push((stamp, deadline, read));
     }
 
     /// The log's time has reached `stamp`, and the next deadline is `due`: the reads that have nothing to wait for any more. What they met
     /// may have been deleted, or last longer now; then no tick comes for its sake.
-    pub(crate) fn stamped(
+    pub(super) fn stamped(
         &mut self,
         stamp: UnixMillis,
         due: Option<UnixMillis>,
@@ -126,7 +131,7 @@ impl<R> Rounds<R> {
     }
 
     /// Hands out the reads past their deadline. They may have gone into the log with a write meanwhile.
-    pub(crate) fn overdue(&mut self, now: Duration, mut give_up: impl FnMut(R)) {
+    pub(super) fn overdue(&mut self, now: Duration, mut give_up: impl FnMut(R)) {
         let confirmed = self.confirmed.iter_mut().map(|(_, reads)| reads);
         let batches = confirmed.chain(self.underway.as_mut()).chain([&mut self.gathering]);
         for reads in batches {
@@ -138,13 +143,13 @@ impl<R> Rounds<R> {
     }
 
     /// Hands out the reads that wait for a tick and are past their deadline.
-    pub(crate) fn overdue_ticks(&mut self, now: Duration, mut give_up: impl FnMut(R)) {
+    pub(super) fn overdue_ticks(&mut self, now: Duration, mut give_up: impl FnMut(R)) {
         let due = self.ticks.extract_if(.., |(_, deadline, _)| *deadline <= now);
         due.for_each(|(_, _, read)| give_up(read));
     }
 
     /// Requests may wait less long from now on: nobody who waits already waits beyond `deadline`.
-    pub(crate) fn shorten(&mut self, deadline: Duration) {
+    pub(super) fn shorten(&mut self, deadline: Duration) {
         let confirmed = self.confirmed.iter_mut().map(|(_, reads)| reads);
         let batches = confirmed.chain(self.underway.as_mut()).chain([&mut self.gathering]);
         batches.flatten().for_each(|(own, _)| *own = deadline.min(*own));

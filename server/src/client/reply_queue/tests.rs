@@ -1,10 +1,17 @@
-//! The line of replies: in order, whatever is known when.
+//! The reply queue sends replies in order, whenever they become known.
 
-use super::budget::Budget;
+use std::cell::Cell;
+
 use super::*;
+use crate::client::Planned;
+use crate::client::budget::Budget;
+use crate::client::login::Credential;
+use crate::client::packed::PackedCommands;
+use crate::client::session::Consistency;
+use crate::config::limits::OutputLimit;
 
-fn read(word: &[u8]) -> Place {
-    Place::Read(Box::new(WaitingRead {
+fn read(word: &[u8]) -> Slot {
+    Slot::Read(Box::new(WaitingRead {
         protocol: Protocol::Resp2,
         db: 0,
         user: None,
@@ -18,18 +25,18 @@ fn read(word: &[u8]) -> Place {
     }))
 }
 
-fn batched() -> Place {
-    Place::Batched { protocol: Protocol::Resp2, exec: None }
+fn batched() -> Slot {
+    Slot::Pending { protocol: Protocol::Resp2, exec: None }
 }
 
 /// A WATCH that is refused says so: the EXEC behind it must know.
 #[test]
 fn refused_watches_are_told() {
-    let mut line = Line::default();
+    let mut line = ReplyQueue::default();
     let mut place = |watch| {
-        let Place::Read(mut waiting) = read(b"WATCH") else { panic!("it is a read") };
+        let Slot::Read(mut waiting) = read(b"WATCH") else { panic!("it is a read") };
         waiting.purpose = if watch { Purpose::Watch } else { Purpose::Answer };
-        line.stand(Place::Read(waiting))
+        line.reserve(Slot::Read(waiting))
     };
     let (watch, other) = (place(true), place(false));
     let refusal = Reply::Error(errors::read_timed_out());
@@ -39,7 +46,7 @@ fn refused_watches_are_told() {
 const NO_LIMIT: OutputLimit =
     OutputLimit { hard_bytes: 0, soft_bytes: 0, soft_time: Duration::ZERO };
 
-fn tell(line: &mut Line, text: &'static str, limit: OutputLimit, now: u64) {
+fn tell(line: &mut ReplyQueue, text: &'static str, limit: OutputLimit, now: u64) {
     let message = Reply::Push(vec![Reply::bulk(text.as_bytes())]);
     line.push(Protocol::Resp2, &message, limit, Duration::from_secs(now));
 }
@@ -47,15 +54,15 @@ fn tell(line: &mut Line, text: &'static str, limit: OutputLimit, now: u64) {
 /// A message is in front of replies that are not known yet, and behind that of a transaction that was applied already.
 #[test]
 fn messages_stand_where_they_were_published() {
-    let mut line = Line::default();
-    let write = line.stand(batched());
+    let mut line = ReplyQueue::default();
+    let write = line.reserve(batched());
     line.answer(Protocol::Resp2, &Reply::Ok);
     tell(&mut line, "a", NO_LIMIT, 0);
     assert!(!line.fill(write, &Reply::Int(1)));
     assert_eq!(line.output, b"*1\r\n$1\r\na\r\n:1\r\n+OK\r\n");
     line.output.clear();
     let plan = Some(Box::new(ExecPlan::default()));
-    let exec = line.stand(Place::Batched { protocol: Protocol::Resp2, exec: plan });
+    let exec = line.reserve(Slot::Pending { protocol: Protocol::Resp2, exec: plan });
     tell(&mut line, "b", NO_LIMIT, 0);
     assert!(line.take_plan(exec).is_some());
     tell(&mut line, "c", NO_LIMIT, 0);
@@ -70,20 +77,20 @@ fn messages_stand_where_they_were_published() {
 #[test]
 fn untaken_messages_end_the_connection() {
     let hard = OutputLimit { hard_bytes: 25, ..NO_LIMIT };
-    let mut line = Line::default();
+    let mut line = ReplyQueue::default();
     for now in 0..2 {
         tell(&mut line, "12345", hard, now); // 15 bytes
         line.sent += 15;
-        assert!(!line.overrun);
+        assert!(!line.is_abandoned());
     }
     tell(&mut line, "12345", hard, 2);
     tell(&mut line, "12345", hard, 2);
-    assert!(line.overrun && line.output.is_empty());
+    assert!(line.is_abandoned() && line.output.is_empty());
     tell(&mut line, "12345", hard, 3);
     assert!(line.output.is_empty(), "it is told nothing more");
 
     let soft = OutputLimit { soft_bytes: 25, soft_time: Duration::from_secs(60), ..NO_LIMIT };
-    let mut line = Line::default();
+    let mut line = ReplyQueue::default();
     let at = Duration::from_secs;
     tell(&mut line, "12345", soft, 0);
     tell(&mut line, "12345", soft, 1);
@@ -93,15 +100,15 @@ fn untaken_messages_end_the_connection() {
     line.sent = 0;
     line.bound(soft, at(63));
     line.bound(soft, at(123));
-    assert!(!line.overrun, "60 seconds are allowed, and a break begins them anew");
+    assert!(!line.is_abandoned(), "60 seconds are allowed, and a break begins them anew");
     line.bound(soft, at(124));
-    assert!(line.overrun);
+    assert!(line.is_abandoned());
 }
 
 /// A client that takes some all the time, and never all, does not make its output grow.
 #[test]
 fn what_has_left_is_forgotten() {
-    let mut line = Line::default();
+    let mut line = ReplyQueue::default();
     for now in 0..1000 {
         tell(&mut line, "12345", NO_LIMIT, now);
         line.sent += if now == 0 { 5 } else { 15 };
@@ -114,8 +121,8 @@ fn what_has_left_is_forgotten() {
 /// Reads stop at full output, and go on when it has left.
 #[test]
 fn reads_wait_for_output_to_leave() {
-    let mut line = Line::default();
-    let tickets = [line.stand(read(b"a")), line.stand(read(b"b"))];
+    let mut line = ReplyQueue::default();
+    let tickets = [line.reserve(read(b"a")), line.reserve(read(b"b"))];
     tickets.iter().for_each(|ticket| line.confirm_read(*ticket, 5));
     let large = vec![b'x'; OUTPUT_BYTES_PAUSE];
     assert!(line.run_head(5, |_| Some(Reply::bulk(&large))));
@@ -132,8 +139,8 @@ fn reads_wait_for_output_to_leave() {
 fn a_read_that_needs_a_tick_has_a_deadline() {
     let (soon, later) = (UnixMillis(5), UnixMillis(6));
     let (first, second) = (Duration::from_secs(1), Duration::from_secs(2));
-    let mut line = Line::default();
-    let ticket = line.stand(read(b"a"));
+    let mut line = ReplyQueue::default();
+    let ticket = line.reserve(read(b"a"));
     line.confirm_read(ticket, 5);
     line.output = vec![b'x'; OUTPUT_BYTES_PAUSE];
     assert!(!line.run_head(5, |_| panic!("the output is full")));
@@ -156,8 +163,8 @@ fn a_read_that_needs_a_tick_has_a_deadline() {
 /// A connection that did nothing between two looks holds no buffers; one that is owed something, or works, keeps them.
 #[test]
 fn idle_lines_hold_nothing() {
-    let mut line = Line::default();
-    let ticket = line.stand(batched());
+    let mut line = ReplyQueue::default();
+    let ticket = line.reserve(batched());
     line.sleep(Waker::noop());
     line.fill(ticket, &Reply::Ok);
     (0..3).for_each(|now| line.rest_if_idle(Duration::from_secs(now), None));
@@ -168,9 +175,9 @@ fn idle_lines_hold_nothing() {
     line.rest_if_idle(Duration::from_secs(5), None);
     assert!(line.output.capacity() > 0, "it was at work");
     line.rest_if_idle(Duration::from_secs(6), None);
-    assert_eq!((line.output.capacity(), line.places.capacity()), (0, 0));
+    assert_eq!((line.output.capacity(), line.slots.capacity()), (0, 0));
     assert_eq!(line.usage(Duration::from_secs(9)).idle, Duration::from_secs(4));
-    let next = line.stand(batched());
+    let next = line.reserve(batched());
     line.fill(next, &Reply::Int(2));
     assert_eq!((next, &line.output[..]), (ticket + 1, &b":2\r\n"[..]));
 }
@@ -178,9 +185,9 @@ fn idle_lines_hold_nothing() {
 /// Replies leave in the order of their commands, whatever order they become known in.
 #[test]
 fn replies_leave_in_order() {
-    let mut line = Line::default();
-    let first = line.stand(batched());
-    let second = line.stand(batched());
+    let mut line = ReplyQueue::default();
+    let first = line.reserve(batched());
+    let second = line.reserve(batched());
     line.answer(Protocol::Resp2, &Reply::Int(3));
     line.fill(second, &Reply::Int(2));
     assert!(line.output.is_empty());
@@ -192,9 +199,9 @@ fn replies_leave_in_order() {
 /// A write takes the reads before it along, in order; their read round may still be answered and is ignored.
 #[test]
 fn a_write_takes_earlier_reads_along() {
-    let mut line = Line::default();
-    let one = line.stand(read(b"one"));
-    let two = line.stand(read(b"two"));
+    let mut line = ReplyQueue::default();
+    let one = line.reserve(read(b"one"));
+    let two = line.reserve(read(b"two"));
     let mut taken = Vec::new();
     line.batch_reads(|ticket, read| taken.push((ticket, read.command.first().concat())));
     assert_eq!(taken, [(one, b"one".to_vec()), (two, b"two".to_vec())]);
@@ -208,8 +215,8 @@ fn a_write_takes_earlier_reads_along() {
 /// The protocol that was spoken when a command came is the one its reply is written in.
 #[test]
 fn protocol_belongs_to_the_command() {
-    let mut line = Line::default();
-    let old = line.stand(batched());
+    let mut line = ReplyQueue::default();
+    let old = line.reserve(batched());
     line.answer(Protocol::Resp3, &Reply::Nil);
     line.fill(old, &Reply::Nil);
     assert_eq!(line.output, b"$-1\r\n_\r\n");
@@ -219,14 +226,14 @@ fn protocol_belongs_to_the_command() {
 /// handed out once, and a refusal ends it.
 #[test]
 fn local_commands_run_with_their_exec() {
-    let mut line = Line::default();
-    let exec = |line: &mut Line| {
+    let mut line = ReplyQueue::default();
+    let exec = |line: &mut ReplyQueue| {
         let local = |word: &[u8]| Planned::Here(vec![word.to_vec()]);
         let plan = ExecPlan {
             calls: vec![Planned::Logged, local(b"one"), Planned::Logged, local(b"two")],
             ..ExecPlan::default()
         };
-        line.stand(Place::Batched { protocol: Protocol::Resp2, exec: Some(Box::new(plan)) })
+        line.reserve(Slot::Pending { protocol: Protocol::Resp2, exec: Some(Box::new(plan)) })
     };
     let ran = exec(&mut line);
     let plan = line.take_plan(ran).expect("it is kept until then");
@@ -247,7 +254,7 @@ fn local_commands_run_with_their_exec() {
 /// Who has not authenticated may leave a thousand bytes untaken, and goes on as everybody once it has.
 #[test]
 fn strangers_have_little_output() {
-    let mut line = Line::default();
+    let mut line = ReplyQueue::default();
     while line.is_open_to(true) {
         line.answer(Protocol::Resp2, &Reply::Error(errors::no_auth()));
     }
@@ -258,8 +265,8 @@ fn strangers_have_little_output() {
 /// It is known of each request whether its client keeps what it reads, also if others before it never came back.
 #[test]
 fn kept_reads_are_told_from_others() {
-    let mut line = Line::default();
-    let tickets: Vec<u64> = (0..5).map(|_| line.stand(batched())).collect();
+    let mut line = ReplyQueue::default();
+    let tickets: Vec<u64> = (0..5).map(|_| line.reserve(batched())).collect();
     [0, 1, 3].iter().for_each(|at| line.keep_reads(tickets[*at]));
     assert!(line.keeps_reads(tickets[1]), "the first was given up");
     assert!(!line.keeps_reads(tickets[2]) && line.keeps_reads(tickets[3]));
@@ -270,28 +277,29 @@ fn kept_reads_are_told_from_others() {
 #[test]
 fn what_is_told_beside_replies_is_bounded() {
     let limit = OutputLimit { hard_bytes: 1000, ..OutputLimit::default() };
-    let mut line = Line::default();
+    let mut line = ReplyQueue::default();
     let told = Reply::Push(vec![Reply::bulk_owned(vec![b'k'; 300])]);
-    let tell = |line: &mut Line| line.tell(Protocol::Resp3, &told, limit, Duration::ZERO);
+    let tell = |line: &mut ReplyQueue| line.tell(Protocol::Resp3, &told, limit, Duration::ZERO);
     line.answer(Protocol::Resp3, &Reply::bulk_owned(vec![b'v'; 5000]));
     (0..3).for_each(|_| tell(&mut line));
-    assert!(!line.overrun);
+    assert!(!line.is_abandoned());
     line.sent = line.output.len();
     line.forget_sent();
     (0..3).for_each(|_| tell(&mut line));
-    assert!(!line.overrun, "it has taken what it was told before");
+    assert!(!line.is_abandoned(), "it has taken what it was told before");
     tell(&mut line);
-    assert!(line.overrun && line.untaken);
+    assert!(line.is_abandoned() && line.is_over_output_limit());
 }
 
 #[test]
 fn a_read_that_waits_for_memory_runs_again_only_when_its_reply_fits() {
     let budget = Budget::new(Some(16 << 20), 0);
     let other = Account::new(&budget, 2, 0);
-    let mut line = Line { account: Rc::new(Account::new(&budget, 1, 0)), ..Line::default() };
-    let Place::Read(mut waiting) = read(b"DUMP") else { panic!("it is a read") };
+    let mut line =
+        ReplyQueue { account: Rc::new(Account::new(&budget, 1, 0)), ..ReplyQueue::default() };
+    let Slot::Read(mut waiting) = read(b"DUMP") else { panic!("it is a read") };
     waiting.index = Some(0);
-    line.stand(Place::Read(waiting));
+    line.reserve(Slot::Read(waiting));
     let (value, runs) = (vec![0; 8 << 20], Cell::new(0));
     let mut poll = || {
         line.account.begin_poll();

@@ -8,47 +8,46 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::resolve;
-use steadfast_core::entry;
+
 use steadfast_core::machine::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
 use steadfast_core::script::report::ScriptReport;
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::local::tracking::Touched;
 use steadfast_core::state::pubsub::Subscriber;
 use steadfast_core::txn::Handler;
-use steadfast_replication::ports::Clock;
 
+use super::EventLoop;
+use super::busy::NodeParts;
 use crate::client::Client;
+use crate::client::login::UserName;
 use crate::errors;
-use crate::event_loop::Shell;
-use crate::event_loop::auth::UserName;
-use crate::event_loop::busy::monitored;
 use crate::stats::{Finished, Running};
 
 const REPLACED_DURING_PAUSE: ReplyError = ReplyError::fixed(
     "TRYAGAIN the script was replaced by one that may write, and writes are paused; it was not run. Send it again",
 );
 
-impl<C: Clock> Shell<C> {
+impl EventLoop {
     /// Runs the script at the head of a client's reply queue at log time `clock`. Returns whether it was answered.
-    pub(crate) fn run_script_read(&mut self, client: &Rc<Client>, clock: UnixMillis) -> bool {
-        let mut line = client.line.borrow_mut();
-        let Some(read) = line.head_read() else { return false };
+    pub(super) fn run_script_read(&mut self, client: &Rc<Client>, clock: UnixMillis) -> bool {
+        let mut replies = client.replies.borrow_mut();
+        let Some(read) = replies.head_read() else { return false };
         let (db, user, tracks_keys) = (read.db, read.user.clone(), read.is_kept);
         // The command may be large, so it is moved out and back rather than copied.
         let command = std::mem::take(&mut read.command);
-        drop(line);
+        drop(replies);
         let argv = command.first();
         let spec = resolve(&argv).expect("the command was resolved when it arrived");
-        let began = self.clock.monotonic();
-        let caller = Subscriber { node: self.origin.node, client: client.id };
-        let seed = self.figures.read_seed();
+        let began = self.front.env.now();
+        let caller = Subscriber { node: self.replica.node_id(), client: client.id };
+        let seed = self.replica.read_seed();
         let read = ScriptRead { spec, argv: &argv, db, clock, seed, caller, by: None };
         let outcome = self.read_script(client, &read, &user, tracks_keys);
         if let ScriptReadOutcome::Done(script) = &outcome {
             self.record_script(client, &read, script, began);
         }
-        let applied = self.machine.applied_index();
-        if let Some(read) = client.line.borrow_mut().head_read() {
+        let applied = self.machine().applied_index();
+        if let Some(read) = client.replies.borrow_mut().head_read() {
             read.command = command;
             if matches!(outcome, ScriptReadOutcome::AwaitStamp(_)) {
                 read.index = Some(applied + 1); // another run in the same state would be wasted
@@ -59,12 +58,13 @@ impl<C: Clock> Shell<C> {
                 self.note_denials(denials);
                 let is_answered = answer_head(client, applied, reply);
                 if is_answered && tracks_keys {
-                    self.remember_script_reads(client, &touched);
+                    let (tracking, cx) = self.front.split_tracking(self.replica.machine());
+                    tracking.record_script(&cx, client.id, &touched);
                 }
                 is_answered
             }
             ScriptReadOutcome::AwaitStamp(stamp) => {
-                self.await_tick(client, stamp, clock);
+                self.replica.await_tick(&self.front.env, client, stamp, clock);
                 false
             }
             ScriptReadOutcome::MayWrite => self.propose_script(client, spec),
@@ -78,15 +78,27 @@ impl<C: Clock> Shell<C> {
         user: &UserName,
         tracks_keys: bool,
     ) -> ScriptReadOutcome {
-        self.machine.hear_scripts(!self.activity.monitors.is_empty());
-        self.machine.limit_reads(self.budget.read_bytes());
-        self.machine.look_away(client.session.borrow().no_touch);
-        let read = ScriptRead { by: Some(self.config.by(user)), ..*read };
-        let mut surroundings = monitored!(self, Some(client.id));
-        let outcome = self.machine.read_script(&read, tracks_keys, &mut surroundings);
+        let Self { front, replica, scripts, .. } = self;
+        replica.machine().limit_reads(front.clients.budget().read_bytes());
+        replica.machine().look_away(client.session.borrow().no_touch);
+        let read = ScriptRead { by: Some(front.env.config().by(user.as_deref())), ..*read };
+        let mut surroundings = scripts.monitored(NodeParts {
+            env: &front.env,
+            lifecycle: &front.lifecycle,
+            clients: &front.clients,
+            acl_log: &mut front.stats.acl_log,
+            users_digest: replica.machine().users().digest(),
+            reading_client: Some(client.id),
+        });
+        let outcome = replica.read_script(
+            &read,
+            tracks_keys,
+            front.stats.activity.has_monitors(),
+            &mut surroundings,
+        );
         let kill_error = surroundings.into_kill_error();
-        self.machine.look_away(false);
-        self.end_busy();
+        replica.machine().look_away(false);
+        scripts.end_busy(front);
         match (outcome, kill_error) {
             // A script that was killed must not run again.
             (ScriptReadOutcome::AwaitStamp(_), Some(error)) => {
@@ -109,9 +121,9 @@ impl<C: Clock> Shell<C> {
         script: &FinishedScript,
         began: Duration,
     ) {
-        let (now, limits) = (self.clock.monotonic(), self.config.output_limits);
+        let (now, limits) = (self.front.env.now(), self.config().output_limits);
         if let Reply::Error(error) = &script.reply {
-            self.activity.commands.note_error(error);
+            self.front.stats.activity.commands.note_error(error);
         }
         let finished = Finished {
             command: Running { name: read.spec.name, flags: read.spec.flags },
@@ -120,44 +132,30 @@ impl<C: Clock> Shell<C> {
             took: now.saturating_sub(began),
             has_failed: matches!(script.reply, Reply::Error(_)),
         };
-        self.activity.finish(client, &finished, now, limits);
-        self.activity.report_script(&script.report, now, limits);
+        self.front.stats.activity.finish(client, &finished, now, limits);
+        self.front.stats.activity.report_script(&script.report, now, limits);
     }
 
     /// Sends the script at the head of the reply queue through the log, because it was replaced or flushed while it waited. No later write
     /// of its connection has been proposed, as that would have taken the script along. Returns whether it was answered with an error.
     fn propose_script(&mut self, client: &Rc<Client>, spec: &CommandSpec<Handler>) -> bool {
-        let admitted = if self.closing {
+        let admitted = if self.front.lifecycle.is_closing() {
             Err(errors::shutting_down())
-        } else if self.pause.is_some() {
+        } else if self.front.clients.pause_mode().is_some() {
             Err(REPLACED_DURING_PAUSE)
         } else {
-            self.admit_write(spec.name)
+            self.replica.admit_write(&self.front.env, spec.name)
         };
         if let Err(error) = admitted {
-            self.activity.refuse(Some(spec.name), &error);
-            return answer_head(client, self.machine.applied_index(), Reply::Error(error));
+            self.front.stats.activity.refuse(Some(spec.name), &error);
+            return answer_head(client, self.machine().applied_index(), Reply::Error(error));
         }
-        let (deadline, applied) = (self.deadline(), self.machine.last_stamp().time);
-        client.line.borrow_mut().batch_head_read(|ticket, read| {
-            self.batches.push(deadline, (Rc::clone(client), ticket), |open| {
-                self.config.encode_as(
-                    open,
-                    &read.user,
-                    read.credential.provisional(applied),
-                    |open| {
-                        let argv = read.command.first();
-                        entry::push_command(open, client.id, UnixMillis(0), read.db as u16, &argv);
-                    },
-                );
-            });
-        });
-        self.wakes.flush.notify_one();
+        self.replica.propose_head_read(&self.front.env, client);
         false
     }
 }
 
 /// Answers the read at the head of the reply queue. Returns false if the reply must wait for memory; the read then runs again.
 fn answer_head(client: &Client, applied: u64, reply: Reply<'_>) -> bool {
-    client.line.borrow_mut().run_head(applied, |_| Some(reply))
+    client.replies.borrow_mut().run_head(applied, |_| Some(reply))
 }

@@ -1,0 +1,114 @@
+//! What every part of the event loop may use: the settings, the clocks, the process, and a way to request a flush.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use steadfast_replication::ports::Clock;
+use tokio::sync::Notify;
+
+use crate::config::start_values::Stated;
+use crate::config::{Config, ConfigError};
+use crate::ports::Process;
+
+/// The environment of the event loop.
+pub(crate) struct Env {
+    config: Config,
+    clock: BoxedClock,
+    process: Rc<dyn Process>,
+    flush: Rc<Notify>,
+}
+
+impl Env {
+    pub(crate) fn new(config: Config, clock: impl Clock, process: Rc<dyn Process>) -> Self {
+        Self { config, clock: BoxedClock(Box::new(clock)), process, flush: Rc::default() }
+    }
+
+    pub(crate) const fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Replaces the settings for CONFIG SET, and returns the old ones.
+    pub(crate) const fn replace_config(&mut self, config: Config) -> Config {
+        std::mem::replace(&mut self.config, config)
+    }
+
+    /// Reads the config file and the ACL file again, and returns the values that a start would have now.
+    pub(crate) fn reread_config_files(&mut self) -> Result<Stated, ConfigError> {
+        self.config.read_stated_again()
+    }
+
+    pub(crate) const fn clock(&self) -> &impl Clock {
+        &self.clock
+    }
+
+    /// The time on the monotonic clock.
+    #[inline]
+    pub(crate) fn now(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    /// Unix time in milliseconds.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.clock.wall_ms()
+    }
+
+    /// When a request that arrives now times out, on the monotonic clock.
+    pub(crate) fn deadline(&self) -> Duration {
+        self.now() + self.config.request_timeout()
+    }
+
+    pub(crate) fn process(&self) -> &dyn Process {
+        &*self.process
+    }
+
+    /// Makes the event loop hand the queued requests to the Raft driver, once the other ready tasks have run.
+    #[inline]
+    pub(crate) fn request_flush(&self) {
+        self.flush.notify_one();
+    }
+
+    /// Is notified by [`Self::request_flush`].
+    pub(crate) fn flush_requested(&self) -> Rc<Notify> {
+        Rc::clone(&self.flush)
+    }
+}
+
+/// A clock of any type. Command handlers are function pointers, so the parts that they use cannot be generic.
+struct BoxedClock(Box<dyn DynClock>);
+
+trait DynClock: Send {
+    fn read_monotonic(&self) -> Duration;
+    fn read_wall_us(&self) -> u64;
+    fn boxed(&self) -> BoxedClock;
+}
+
+impl<C: Clock> DynClock for C {
+    fn read_monotonic(&self) -> Duration {
+        self.monotonic()
+    }
+
+    fn read_wall_us(&self) -> u64 {
+        self.wall_us()
+    }
+
+    fn boxed(&self) -> BoxedClock {
+        BoxedClock(Box::new(self.clone()))
+    }
+}
+
+impl Clone for BoxedClock {
+    fn clone(&self) -> Self {
+        self.0.boxed()
+    }
+}
+
+impl Clock for BoxedClock {
+    #[inline]
+    fn monotonic(&self) -> Duration {
+        self.0.read_monotonic()
+    }
+
+    fn wall_us(&self) -> u64 {
+        self.0.read_wall_us()
+    }
+}

@@ -1,0 +1,48 @@
+//! Publishes `+switch-master` to the subscribers at the sentinel's port when another node leads.
+
+use super::EventLoop;
+use crate::info::topology;
+
+/// The leader that subscribers at the sentinel's port know of.
+#[derive(Default)]
+pub(super) struct Sentinel {
+    /// 0 before any leader was known.
+    leader: u64,
+}
+
+impl EventLoop {
+    /// Publishes the event if the leader has changed since the last call.
+    pub(super) fn announce_leader(&mut self) {
+        let leader = self.replica.status().last_leader_id();
+        if leader == 0 || leader == self.sentinel.leader {
+            return;
+        }
+        let before = std::mem::replace(&mut self.sentinel.leader, leader);
+        if before == 0 {
+            return;
+        }
+        let limit = self.config().output_limits.pubsub;
+        for client in self.front.clients.iter() {
+            let session = client.session.borrow();
+            if session.events.counts().is_empty() {
+                continue;
+            }
+            let nodes = topology::nodes(self.view(), &session);
+            let place = |id: u64| nodes.iter().find(|node| node.id == id);
+            let Some(new) = place(leader) else { continue };
+            let old = place(before).unwrap_or(new); // it may have been removed
+            let payload = format!(
+                "{} {} {} {} {}",
+                self.config().sentinel_master,
+                old.host,
+                old.port,
+                new.host,
+                new.port
+            );
+            let mut replies = client.replies.borrow_mut();
+            for message in session.events.messages("+switch-master", &payload) {
+                replies.push(session.protocol, &message, limit, self.front.env.now());
+            }
+        }
+    }
+}

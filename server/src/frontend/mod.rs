@@ -1,0 +1,82 @@
+//! The client-facing parts of a node, and the operations that involve several of them: admitting, describing and limiting clients.
+//! Nothing here changes the replicated state. The replica gets the [`Frontend`] as an argument when it has to answer clients.
+
+mod admission;
+mod limits;
+
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::machine::StateMachine;
+
+pub(crate) use admission::Admission;
+
+use crate::client::Clients;
+use crate::client::budget::Budget;
+use crate::client::session::{Connections, Session, Usage};
+use crate::env::Env;
+use crate::lifecycle::Lifecycle;
+use crate::stats::Stats;
+use crate::stats::acl_log::Refused;
+use crate::tracking::{InvalidationContext, Tracking};
+
+/// The parts of a node that lie below its replica. Each part keeps its own state private.
+pub(crate) struct Frontend {
+    pub(crate) env: Env,
+    pub(crate) lifecycle: Lifecycle,
+    pub(crate) clients: Clients,
+    pub(crate) stats: Stats,
+    pub(crate) tracking: Tracking,
+}
+
+impl Frontend {
+    pub(crate) fn new(env: Env, node: u64) -> Self {
+        let budget = Budget::new(env.config().client_bytes(), env.config().room_bytes());
+        let (clients, stats) = (Clients::new(node, budget), Stats::new(&env));
+        Self { env, lifecycle: Lifecycle::default(), clients, stats, tracking: Tracking::default() }
+    }
+
+    /// The tracking table, and what it needs to send invalidation messages.
+    pub(crate) const fn split_tracking<'a>(
+        &'a mut self,
+        state: &'a StateMachine,
+    ) -> (&'a mut Tracking, InvalidationContext<'a>) {
+        (&mut self.tracking, InvalidationContext { env: &self.env, clients: &self.clients, state })
+    }
+
+    /// Switches CLIENT TRACKING off for a session.
+    pub(crate) fn end_tracking(&mut self, session: &mut Session) {
+        if let Some(mode) = session.tracking.take() {
+            self.tracking.set(session.id, Some(&mode), None);
+            self.env.request_flush(); // the table may have to be freed
+        }
+    }
+
+    /// A client's line of CLIENT LIST.
+    pub(crate) fn describe_client(&self, machine: &StateMachine, session: &Session) -> String {
+        let usage = self.clients.get(session.id).map_or_else(Usage::default, |client| {
+            let is_blocked = client.block_state.is_blocked() || self.clients.is_paused(client);
+            Usage { is_blocked, ..client.usage(self.env.now()) }
+        });
+        session.line(self.env.wall_ms(), self.clients.subscriptions(machine, session), usage)
+    }
+
+    /// Totals over all connections. `caller` is the session of the running command, which is borrowed.
+    pub(crate) fn connections(
+        &self,
+        machine: &StateMachine,
+        caller: Option<&Session>,
+    ) -> Connections {
+        let (now, mut all) = (self.env.now(), Connections::default());
+        for client in self.clients.iter() {
+            let other = client.session.try_borrow();
+            if let Some(session) = other.as_deref().ok().or(caller) {
+                all.add(session, self.clients.subscriptions(machine, session), client.usage(now));
+            }
+        }
+        all
+    }
+
+    /// Adds an entry to the ACL log.
+    pub(crate) fn log_denial(&mut self, refused: Refused, now: UnixMillis) {
+        self.stats.acl_log.note(refused, now.0, self.env.config().acllog_max_len);
+    }
+}
