@@ -12,10 +12,8 @@ use crate::redis_format::{Converter, FileKind, Reads};
 
 /// Bytes of a snapshot that are rewritten before other clients have their turn.
 const STEP_BYTES: usize = 32 << 10;
-
 /// The memory of a dump without the value that it is converting: mostly chunks of the snapshot that were read ahead.
 pub(crate) const DUMP_BYTES: usize = 2 << 20;
-
 /// How long a client may read nothing of a dump. While it reads, the snapshot stays on the disk.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(60);
 

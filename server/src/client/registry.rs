@@ -14,7 +14,6 @@ use super::session::Session;
 
 /// Clients of one node before their numbers run into those of the next.
 const CLIENTS_BITS: u32 = 40;
-
 /// Nodes before their clients' numbers repeat. Together they stay below 2^53, which is all that JavaScript counts exactly.
 const NODES: u64 = 1 << 13;
 

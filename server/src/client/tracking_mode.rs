@@ -37,7 +37,7 @@ pub struct Asked {
     pub prefixes: Vec<Vec<u8>>,
 }
 
-/// See the file's head.
+/// How one client tracks keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools)] // each is a fact of its own
 pub struct Mode {

@@ -6,7 +6,6 @@
 use steadfast_core::acl::{Part, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
-
 use steadfast_core::spec::wrong_arity;
 use steadfast_core::state::settings::{self, Settings};
 

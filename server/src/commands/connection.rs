@@ -15,10 +15,9 @@ use steadfast_core::state::settings::DATABASES_MAX;
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, client_type};
 use super::{Context, LocalOutcome};
+use crate::client::login::Credential;
 use crate::client::session::{Consistency, Session};
 use crate::config::Config;
-
-use crate::client::login::Credential;
 use crate::resp::Protocol;
 
 type Result<T> = core::result::Result<T, ReplyError>;

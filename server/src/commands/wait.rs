@@ -1,4 +1,4 @@
-//! WAIT and WAITAOF: on how many disks what the connection wrote is. Table first; handlers below in the same order. `awaiting` waits.
+//! WAIT and WAITAOF: on how many disks what the connection wrote is. Table first; handlers below in the same order.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;

@@ -1,12 +1,10 @@
-//! What this node's clients may do: they are asked before a command is taken on, and again when it runs later. Who they are is their
-//! session's business; what that allows is part of the state (`core/src/acl`), and so is `requirepass`.
+//! Checks the permissions of this node's clients: before a command is admitted, and again when it runs later. The session holds the login.
+//! The users are replicated state (`core/src/acl`), so this file also disconnects clients when an applied entry revokes their access.
 
 use steadfast_core::acl::{Asked, Changed, Context, DEFAULT, Denial, Denied, User};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
-
 use steadfast_core::entry::{self, By};
-
 use steadfast_core::spec::Flags;
 use steadfast_core::state::pubsub::Kind;
 
@@ -21,7 +19,6 @@ use crate::stats::acl_log::{Reason, Refused};
 
 /// Commands that change users: nothing runs behind them on their connection before they are answered.
 const CHANGES_USERS: [&str; 4] = ["ACL|DELUSER", "ACL|LOAD", "ACL|SETUSER", "EXEC"];
-
 /// Bytes of a request that is taken before it is known who the users are: as much as strangers may send later.
 const EARLY_REQUEST_BYTES_MAX: usize = 160 << 10;
 

@@ -33,15 +33,15 @@ pub(super) struct Call {
     pub(super) consistency: Consistency,
     pub(super) in_multi: bool,
     pub(super) authenticated: bool,
-    /// Its ACL user.
+
     pub(super) user: UserName,
-    /// Whether it speaks RESP2 and has subscriptions.
+    /// Whether the client speaks RESP2 and has subscriptions.
     pub(super) only_listens: bool,
-    /// Whether it watches what others do.
+    /// MONITOR.
     pub(super) monitors: bool,
-    /// Whether what it reads counts for no use of the keys.
+    /// CLIENT NO-TOUCH.
     pub(super) no_touch: bool,
-    /// Whether the client keeps what this command reads, and is to be told when that is old.
+    /// Whether the client caches what this command reads (CLIENT TRACKING).
     pub(super) is_kept: bool,
     pub(super) at_sentinel: bool,
     /// Whether the node serves this client yet.
@@ -102,29 +102,9 @@ impl EventLoop {
         let found = find(argv);
         client.session.borrow_mut().last_command =
             found.as_ref().map_or("NULL", |found| found.name());
-        let answered = found.and_then(|found| {
-            self.admit_command(&call, found, argv)?;
-            self.front
-                .stats
-                .activity
-                .begin_command(Running { name: found.name(), flags: found.flags() });
-            if !matches!(found, Found::Core(spec) if spec.handler.is_write()) {
-                self.front.stats.activity.catch_up(&self.front.env);
-            }
-            if self.is_guarded(&call.user) {
-                self.permit(client, found, argv, Context::Toplevel)?;
-            }
-            if matches!(found, Found::Local(_)) || call.at_sentinel {
-                self.admit_local(found, argv)?;
-                if found.name() == "CONFIG|SET" {
-                    self.config()
-                        .mode
-                        .check_config_set(client.session.borrow().ends.client.is_local(), argv)?;
-                }
-            }
-            Ok(found)
-        });
-        match answered {
+        match found
+            .and_then(|found| self.admit_and_permit(client, &call, found, argv).map(|()| found))
+        {
             Ok(found) if call.at_sentinel && found.flags().is_subscription() => {
                 listen(client, &call, found, argv);
             }
@@ -150,6 +130,34 @@ impl EventLoop {
         }
     }
 
+    /// Runs all checks that a command must pass before it runs or is queued.
+    #[inline]
+    fn admit_and_permit(
+        &mut self,
+        client: &Client,
+        call: &Call,
+        found: Found,
+        argv: &[&[u8]],
+    ) -> Result<(), ReplyError> {
+        self.admit_command(call, found, argv)?;
+        let activity = &mut self.front.stats.activity;
+        activity.begin_command(Running { name: found.name(), flags: found.flags() });
+        if !matches!(found, Found::Core(spec) if spec.handler.is_write()) {
+            activity.catch_up(&self.front.env);
+        }
+        if self.is_guarded(&call.user) {
+            self.permit(client, found, argv, Context::Toplevel)?;
+        }
+        if matches!(found, Found::Local(_)) || call.at_sentinel {
+            self.admit_local(found, argv)?;
+            if found.name() == "CONFIG|SET" {
+                let is_local = client.session.borrow().ends.client.is_local();
+                self.config().mode.check_config_set(is_local, argv)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Answers a command that was not admitted.
     #[cold]
     fn refuse_command(
@@ -173,7 +181,7 @@ impl EventLoop {
         }
     }
 
-    /// Checks that need no state: authentication, loading.
+    /// Checks authentication, the phase of the node, the mode of the connection, and for a write, whether there is room.
     pub(super) fn admit_command(
         &mut self,
         call: &Call,
@@ -294,10 +302,10 @@ impl EventLoop {
                 // Confirmations are what a subscriber is told, not answers.
                 let told = spec.flags.is_subscription().then(|| client.session.borrow().protocol);
                 let protocol = told.unwrap_or(call.protocol);
-                let place = Slot::Pending { protocol, exec: None };
+                let slot = Slot::Pending { protocol, exec: None };
                 let (id, db) = (client.id, call.db as u16);
                 let ticket =
-                    self.replica.propose(&mut self.front, client, place, |batch, latest| {
+                    self.replica.propose(&mut self.front, client, slot, |batch, latest| {
                         entry::push_command(batch, id, latest, db, argv);
                     });
                 if spec.flags.is_subscription() {

@@ -42,7 +42,7 @@ impl EventLoop {
             }
             Outlet::SnapshotRead(reading) => self.replica.begin_dump(&self.front, reading),
             Outlet::Holders { question, holders } => {
-                self.waits.note_match_indexes(question, holders)
+                self.waits.note_match_indexes(question, holders);
             }
             Outlet::StatusChanged => {
                 self.announce_leader();

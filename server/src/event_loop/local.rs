@@ -28,9 +28,7 @@ type Words = Vec<Vec<u8>>;
 /// The memory that a node-local command may use for each byte of its arguments, and for each argument. Handlers copy their arguments, and
 /// errors quote them.
 pub(super) const LOCAL_BYTES_PER_BYTE: usize = 8;
-
 const LOCAL_BYTES_PER_ARGUMENT: usize = 256;
-
 /// The size of a reply tree that describes one command with its subcommands.
 const DESCRIPTION_BYTES: usize = 64 << 10;
 
@@ -96,9 +94,9 @@ impl EventLoop {
             LocalHandler::Logged(words) => match self.words_for_log(words, argv) {
                 Ok(words) => {
                     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-                    let place = Slot::Pending { protocol: call.protocol, exec: None };
+                    let slot = Slot::Pending { protocol: call.protocol, exec: None };
                     let id = client.id;
-                    self.replica.propose(&mut self.front, client, place, |batch, latest| {
+                    self.replica.propose(&mut self.front, client, slot, |batch, latest| {
                         entry::push_command(batch, id, latest, 0, &words);
                     });
                     client.replies.borrow_mut().stall(); // what follows must see what it changes
@@ -106,14 +104,11 @@ impl EventLoop {
                 Err(error) => answer(client, call, &Reply::Error(error)),
             },
             LocalHandler::Unblock => {
-                let place = Slot::Pending { protocol: call.protocol, exec: None };
-
-                self.unblock(client, place, argv);
+                let slot = Slot::Pending { protocol: call.protocol, exec: None };
+                self.unblock(client, slot, argv);
                 // No command is applied for it, so it is recorded here.
-                self.front
-                    .stats
-                    .activity
-                    .begin_command(Running { name: spec.name, flags: spec.flags });
+                let command = Running { name: spec.name, flags: spec.flags };
+                self.front.stats.activity.begin_command(command);
             }
         }
     }
@@ -135,7 +130,7 @@ impl EventLoop {
         }
     }
 
-    /// Calls a node-local handler; answers its reply, if it has one, and whether the connection then closes.
+    /// Calls a node-local handler. Returns its reply, if it has one, and whether the connection then closes.
     pub(super) fn call_local(
         &mut self,
         client: &Rc<Client>,
@@ -167,10 +162,10 @@ impl EventLoop {
         }
     }
 
-    /// What the state is asked in the place of a command, if that can be now.
+    /// The command that is proposed in place of a node-local one.
     ///
     /// # Errors
-    /// It is refused here, or can't go into the log.
+    /// The command is invalid, or this node cannot propose it now.
     fn words_for_log(&self, words: InLog, argv: &[&[u8]]) -> Result<Words, ReplyError> {
         self.replica.check_health()?;
         if !self.front.lifecycle.has_started() {
@@ -187,12 +182,11 @@ impl EventLoop {
         self.words_for_log(words, argv).ok()
     }
 
-    /// What a command of this node has to say in the log: CONFIG SET does, of settings that all nodes share, unless it is refused here, and
-    /// so does CLIENT KILL of a user in a cluster.
-    /// `config` is what those before it in a transaction will have made of this node's settings, if they change any.
+    /// The part of a node-local command that goes through the log: the shared settings of a valid CONFIG SET, or CLIENT KILL of a user in
+    /// a cluster. `config` holds the settings that earlier commands of the same transaction will have made, if they change any.
     ///
     /// # Errors
-    /// It can't go there now.
+    /// This node cannot propose that part now.
     pub(super) fn shared_part(
         &self,
         config: &mut Option<Config>,
@@ -207,7 +201,7 @@ impl EventLoop {
         }
         let is_set = matches!(argv, [name, sub, ..]
             if name.eq_ignore_ascii_case(b"CONFIG") && sub.eq_ignore_ascii_case(b"SET"));
-        let before = config.as_ref().unwrap_or(self.config());
+        let before = config.as_ref().unwrap_or_else(|| self.config());
         let set = if is_set { config_change(before, argv).ok() } else { None };
         let Some((after, shared)) = set else { return Ok(None) };
         if shared.is_some() && self.listeners.check(before, &after).is_err() {
@@ -223,7 +217,7 @@ impl EventLoop {
         Ok(Some(words))
     }
 
-    /// CONFIG SET of settings that all nodes share, whose words for the log are `shared`.
+    /// Proposes the `shared` part of a command. The whole command runs on this node once that part has been applied.
     fn set_shared(
         &mut self,
         client: &Rc<Client>,
@@ -233,15 +227,15 @@ impl EventLoop {
     ) {
         let own = argv.iter().map(|word| word.to_vec()).collect();
         let exec = ExecPlan { calls: vec![Planned::Behind(own)], answers_last: true };
-        let (id, place) = (client.id, Slot::Pending { protocol, exec: Some(Box::new(exec)) });
-        self.replica.propose(&mut self.front, client, place, |batch, latest| {
+        let (id, slot) = (client.id, Slot::Pending { protocol, exec: Some(Box::new(exec)) });
+        self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             entry::push_transaction(batch, id, latest, &[], &[(0, shared)]);
         });
         client.replies.borrow_mut().stall(); // what follows must see what it changes
     }
 
-    /// CLIENT UNBLOCK: the state knows whether it waits, and may have served it meanwhile.
-    fn unblock(&mut self, client: &Rc<Client>, place: Slot, argv: &[&[u8]]) {
+    /// CLIENT UNBLOCK. For a client that is blocked on keys it goes through the log, because a write may serve that client first.
+    fn unblock(&mut self, client: &Rc<Client>, slot: Slot, argv: &[&[u8]]) {
         let protocol = client.session.borrow().answers_in();
         match unblock_asked(argv) {
             Ok((target, how)) if self.unblock_awaiting(target, how) => {
@@ -252,7 +246,7 @@ impl EventLoop {
             }
             Ok((target, how)) => {
                 let id = client.id;
-                self.replica.propose(&mut self.front, client, place, |batch, latest| {
+                self.replica.propose(&mut self.front, client, slot, |batch, latest| {
                     entry::push_unblock(batch, id, latest, target, how);
                 });
             }
@@ -260,8 +254,8 @@ impl EventLoop {
         }
     }
 
-    /// What CLIENT UNBLOCK has to say in the log as a part of a transaction: that ends what waits for a key. None if the client waits for
-    /// disks, is not here, or nothing right is asked: this node knows the answer.
+    /// The command that is logged for a queued CLIENT UNBLOCK. `None` if this node knows the answer: the arguments are invalid, or the
+    /// client is not connected here or waits for disks.
     pub(super) fn unblocks_in_log(&self, argv: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
         let [name, sub, ..] = argv else { return None };
         if !name.eq_ignore_ascii_case(b"CLIENT") || !sub.eq_ignore_ascii_case(b"UNBLOCK") {
@@ -301,10 +295,6 @@ pub(super) fn local_bytes(found: Found, argv: &[&[u8]]) -> usize {
 }
 
 /// Parses CLIENT UNBLOCK into the ID of the client and the kind of reply that it gets.
-/// What CLIENT UNBLOCK asks for: whom, and how.
-///
-/// # Errors
-/// Redis's own texts.
 fn unblock_asked(argv: &[&[u8]]) -> Result<(u64, Unblock), ReplyError> {
     let how = match argv.get(3) {
         None => Unblock::Timeout,

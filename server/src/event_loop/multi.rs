@@ -21,6 +21,7 @@ use crate::client::session::Session;
 use crate::client::{Client, ExecPlan, Planned, Purpose, Slot};
 use crate::commands::{Found, LocalHandler, find, planned_select, selected_database};
 use crate::errors;
+use crate::frontend::Frontend;
 use crate::replica::AppliedTransaction;
 use crate::resp::{Protocol, encoded_bytes_max};
 use crate::stats::{EXEC, Running};
@@ -109,8 +110,8 @@ impl EventLoop {
             return self.exec_in_pieces(client, call, &calls.collect::<Vec<_>>());
         }
         let exec = has_local.then(|| Box::new(plan));
-        let (id, place) = (client.id, Slot::Pending { protocol: call.protocol, exec });
-        self.replica.propose(&mut self.front, client, place, |batch, latest| {
+        let (id, slot) = (client.id, Slot::Pending { protocol: call.protocol, exec });
+        self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             entry::push_transaction_from::<&[u8]>(batch, id, latest, &watched, calls);
         });
         if has_local {
@@ -166,8 +167,8 @@ impl EventLoop {
     fn exec_in_pieces(&mut self, client: &Rc<Client>, call: &Call, calls: &[(u16, Vec<&[u8]>)]) {
         client.replies.borrow_mut().answer_head(calls.len());
         for (db, argv) in calls {
-            let place = Slot::Pending { protocol: call.protocol, exec: None };
-            self.replica.propose(&mut self.front, client, place, |batch, latest| {
+            let slot = Slot::Pending { protocol: call.protocol, exec: None };
+            self.replica.propose(&mut self.front, client, slot, |batch, latest| {
                 entry::push_command(batch, client.id, latest, *db, argv);
             });
         }
@@ -204,13 +205,8 @@ impl EventLoop {
         });
         if !answers_last {
             let Session { exec_name, protocol, .. } = *client.session.borrow();
-            self.front.stats.activity.note_local(
-                &self.front.env,
-                client,
-                EXEC,
-                &[&exec_name],
-                &reply,
-            );
+            let Frontend { env, stats, .. } = &mut self.front;
+            stats.activity.note_local(env, client, EXEC, &[&exec_name], &reply);
             client.replies.borrow_mut().answer_exec_in(protocol);
         }
         if closes {

@@ -19,8 +19,8 @@ use crate::replica::sandbox::{contain_no_op, contain_read};
 use crate::replica::wait::Awaited;
 
 impl EventLoop {
-    /// Answers a write that would change nothing, where a linearizable read could run at once; whether it has. It overtakes nothing
-    /// that it would stand behind in the log: who has given up on a `SET` cleans up by a `DEL`, on any connection and any node.
+    /// Answers a write that would change nothing, if a linearizable read could run at once. Returns whether it did. It must not overtake
+    /// any write in flight: a client whose `SET` has timed out may clean up with `DEL`, on any connection and any node.
     pub(super) fn answer_no_op(
         &mut self,
         client: &Client,
@@ -52,7 +52,7 @@ impl EventLoop {
         true
     }
 
-    /// Whether reads go through the log, which tells of keys that are not there. They do not where it takes nothing.
+    /// Whether reads go through the log, so that it can publish `keymiss` events. They do not while the log takes no writes.
     pub(super) fn logs_reads(&self, call: &Call) -> bool {
         self.machine().hears_misses()
             && call.consistency == Consistency::Linearizable
@@ -136,6 +136,7 @@ impl EventLoop {
         let (mut kept, mut watches, mut script_clock) = (Vec::new(), false, None);
         let mut replies = client.replies.borrow_mut();
         let first_ticket = replies.head_read_ticket();
+        let (env, activity) = (&self.front.env, &self.front.stats.activity);
         while replies.run_head(applied, |read| {
             let argv = read.command.first();
             let first = read.tick.map(|tick| tick.clock.max(self.machine().last_stamp().time));
@@ -161,13 +162,7 @@ impl EventLoop {
             }
             match outcome {
                 ReadOutcome::Reply(reply) => {
-                    ran.extend(self.front.stats.activity.late_read(
-                        &self.front.env,
-                        read,
-                        &argv,
-                        &reply,
-                        began,
-                    ));
+                    ran.extend(activity.late_read(env, read, &argv, &reply, began));
                     if read.is_kept {
                         kept.push(read.command.clone());
                     }

@@ -8,7 +8,6 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::resolve;
-
 use steadfast_core::machine::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
 use steadfast_core::script::report::ScriptReport;
 use steadfast_core::spec::CommandSpec;

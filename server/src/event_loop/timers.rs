@@ -7,7 +7,6 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::{EventLoop, SharedEventLoop};
-
 use crate::replica::Evictor;
 
 /// How often the deadlines of requests and keys are checked.

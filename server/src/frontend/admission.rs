@@ -18,7 +18,6 @@ use crate::resp::Protocol;
 
 /// The memory of a connection without its buffers: its task, its session and the socket's registration.
 const CONNECTION_BYTES: usize = 2 << 10;
-
 /// The memory of a TLS connection, whose library keeps buffers of its own.
 const TLS_CONNECTION_BYTES: usize = 16 << 10;
 

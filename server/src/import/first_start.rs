@@ -380,7 +380,7 @@ pub(crate) fn serve_first(
         let mut event_loop = event_loop.borrow_mut();
         match ended {
             Ok(Tally { keys, expired_keys, .. }) => {
-                event_loop.end_import(keys - expired_keys, expired_keys)
+                event_loop.end_import(keys - expired_keys, expired_keys);
             }
             Err(why) => event_loop.fail_import(why.into()),
         }

@@ -19,7 +19,6 @@ pub(crate) use memory::Memory;
 pub(crate) use view::NodeView;
 
 use crate::client::session::Session;
-
 use crate::ports::Usage;
 
 /// What a field says.

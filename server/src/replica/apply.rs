@@ -10,12 +10,10 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Request;
-
 use steadfast_core::machine::{Outcome, Ran, Sink, StateMachine};
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::local::tracking::Touched;
 use steadfast_core::state::pubsub::Subscriber;
-
 use steadfast_core::txn::{Handler, Surroundings};
 use steadfast_replication::api::Intake;
 use steadfast_replication::types::{Checkpoint, Committed, is_checkpoint};

@@ -27,7 +27,6 @@ use crate::resp::Protocol;
 /// The tickets of the requests that end the blocked command and the subscriptions of a closed connection. They have no reply slot.
 pub(super) const UNBLOCK_TICKET: u64 = u64::MAX - 1;
 const UNSUBSCRIBE_TICKET: u64 = u64::MAX;
-
 /// The commands that end all subscriptions of a client.
 const UNSUBSCRIBE_ALL: [&[u8]; 3] = [b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"];
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-
 use steadfast_replication::types::StateHealth;
 
 use super::Replica;

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
-
 use steadfast_core::state::eviction::{MAKE_ROOM, REMOVED, Victim, words};
-
 use steadfast_replication::types::Role;
 
 use super::Replica;
@@ -19,7 +17,6 @@ use crate::frontend::Frontend;
 const VICTIMS_MAX: usize = 256;
 /// Rest after a search that has found nothing that may go: it is long.
 const FRUITLESS_REST: Duration = Duration::from_millis(50);
-
 /// How often it is logged at the most that writes are refused.
 const REFUSAL_LOGGED_EVERY: Duration = Duration::from_secs(3600);
 

@@ -1,8 +1,8 @@
-//! Requests on their way into the log: the open batch of this turn, and the numbered batches under way.
+//! Requests on their way into the log: the open batch, and the numbered batches in flight.
 //!
-//! A request is *waiting* while it has no number: it can still be refused, definitely not applied. Numbering binds
-//! its bytes to a sequence number for the incarnation's life: from then on only the state
-//! machine can say what became of it. Generic over the owner of a request, so that the rules are tested without sockets.
+//! A *waiting* request has no sequence number yet, so it can still be refused as certainly not applied. Numbering binds its bytes to that
+//! number for the life of the incarnation. The state machine applies each number exactly once, and from then on only it can say what became
+//! of the request. The type of a request's owner is generic, so that these rules are tested without sockets.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -162,3 +162,21 @@ impl Raft {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::os::SystemClock;
+
+    /// Once a request is lost, no later one reaches the driver, even if the channel has room again.
+    #[test]
+    fn nothing_follows_a_lost_request() {
+        let env = Env::new(Config::default(), SystemClock, Rc::new(()));
+        let (sender, mut receiver) = mpsc::channel(1);
+        let mut raft = Raft::new(&env, Arc::default(), sender, Origin { node: 1, incarnation: 1 });
+        assert!(raft.try_send(Intake::Tick) && !raft.is_overloaded());
+        assert!(!raft.try_send(Intake::Tick) && raft.is_overloaded());
+        assert!(receiver.try_recv().is_ok());
+        assert!(!raft.try_send(Intake::Tick) && receiver.try_recv().is_err());
+    }
+}

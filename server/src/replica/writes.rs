@@ -24,17 +24,14 @@ use crate::frontend::Frontend;
 
 /// Commands that make room and are therefore taken even when the disk is full.
 const MAKES_ROOM: [&str; 4] = ["DEL", "UNLINK", "FLUSHDB", "FLUSHALL"];
-
 /// Proposals in flight on a single node. One is being synced while the next gathers; more would only make each one smaller.
 const INFLIGHT_MAX_ALONE: usize = 2;
 /// Proposals in flight in a cluster, where each takes a round trip longer.
 const INFLIGHT_MAX_CLUSTER: usize = 8;
 /// The bytes of requests without a sequence number at which the queue is full.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
-
 /// The most that the time between two checks counts as waiting. In a longer gap the event loop was busy, and could not see progress.
 const CHECK_GAP_MAX: Duration = Duration::from_millis(200);
-
 /// Stands for a request's `latest` stamp until the request gets its sequence number.
 const LATEST_UNSET: UnixMillis = UnixMillis(0);
 

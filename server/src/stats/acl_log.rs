@@ -82,7 +82,7 @@ pub(crate) struct Refusals {
     pub(crate) channels: u64,
 }
 
-/// See the file's head.
+/// The entries of ACL LOG, and the counts of denials.
 #[derive(Debug, Default)]
 pub(crate) struct AclLog {
     /// The latest one first.
@@ -153,8 +153,8 @@ impl AclLog {
         Some(std::mem::take(since))
     }
 
-    /// Records a wrong password in the ACL log, and at most once a minute for each address in the log of this process. `client` describes the
-    /// connection.
+    /// Records a wrong password in the ACL log, and at most once a minute for each address in the log of this process. `client` describes
+    /// the connection.
     pub(crate) fn note_wrong_password(
         &mut self,
         config: &Config,

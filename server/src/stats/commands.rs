@@ -69,7 +69,7 @@ impl Times {
     }
 }
 
-/// See the file's head.
+/// Statistics by command and by error code.
 #[derive(Debug)]
 pub(crate) struct Commands {
     all: Vec<CommandFigures>,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// See the file's head.
+/// Statistics of the snapshots of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Saves {
     /// Times that a snapshot became durable.

@@ -25,7 +25,7 @@ pub(crate) struct SlowCommand {
     pub(crate) name: Vec<u8>,
 }
 
-/// See the file's head.
+/// The entries of SLOWLOG.
 #[derive(Debug, Default)]
 pub(crate) struct Slowlog {
     /// The newest stands first.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 /// Keys that have changed, and the client of this node that alone has changed each.
 pub(crate) type Changes = BTreeMap<Arc<[u8]>, Option<u64>>;
 
-/// See the file's head.
+/// The prefixes that clients follow, and the changed keys under each.
 #[derive(Debug, Default)]
 pub(crate) struct Prefixes {
     all: BTreeMap<Vec<u8>, Followers>,

@@ -15,7 +15,7 @@ const CLIENT_BYTES: usize = 8;
 /// Clients by key, in order.
 type Holders = BTreeMap<Arc<[u8]>, Vec<u64>>;
 
-/// See the file's head.
+/// The clients that may have cached each key.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     holders: Holders,

@@ -20,7 +20,6 @@ use super::ExecPlan;
 use super::budget::{Account, Verdict};
 use super::session::Usage;
 use super::waiting_read::{AwaitedTick, Purpose, WaitingRead};
-
 use crate::errors;
 use crate::resp::Protocol;
 
@@ -33,10 +32,8 @@ const OUTPUT_BYTES_PAUSE_SHORT: usize = 16 << 10;
 /// The same for who has not authenticated: anybody can connect as often as there is room for clients. It holds for all clients while the
 /// budget is exhausted.
 const OUTPUT_BYTES_PAUSE_UNAUTHENTICATED: usize = 1 << 10;
-
 /// The memory of reads that have not run, above which no further command of the connection is run.
 const READ_BYTES_PAUSE: usize = 1 << 20;
-
 /// Replies that a client may leave unread before its connection ends: more than any single one can be.
 const UNSENT_BYTES_MAX: usize = 1 << 30;
 

@@ -454,8 +454,8 @@ fn with_argv<T>(input: &[u8], words: &[Range<usize>], work: impl FnOnce(&[&[u8]]
     let word = |range: &Range<usize>| &input[range.clone()];
     if words.len() <= ARGUMENTS_INLINE {
         let mut inline: [&[u8]; ARGUMENTS_INLINE] = [&[]; ARGUMENTS_INLINE];
-        for (place, range) in inline.iter_mut().zip(words) {
-            *place = word(range);
+        for (slot, range) in inline.iter_mut().zip(words) {
+            *slot = word(range);
         }
         work(&inline[..words.len()])
     } else {
@@ -564,7 +564,7 @@ mod tests {
         }
     }
 
-    /// A event loop with enough keys for reads to be put off: each holds its name.
+    /// An event loop with enough keys for reads to be put off: each holds its name.
     fn event_loop_with_keys() -> Shared {
         let (event_loop, mut batch) = (new_event_loop(), Vec::new());
         for key in (1000..).take(KEYS_MIN).map(|key| key.to_string().into_bytes()) {

@@ -109,7 +109,6 @@ impl Replica {
         self.snapshots.replay_work.begin_snapshot(index, self.status().snapshot_index());
         let reads = Reads::of(&self.machine);
         self.snapshots.copies.clear();
-
         self.note_snapshot_for_dumps(front, index, reads);
         front.stats.activity.saves.begin(began);
         self.raft.send(Intake::SnapshotBegun { index });

@@ -28,7 +28,7 @@ pub(crate) struct Event {
     pub(crate) worst: u64,
 }
 
-/// See the file's head.
+/// The samples of the latency monitor, by event.
 #[derive(Debug, Default)]
 pub(crate) struct Latency {
     events: BTreeMap<&'static str, Event>,
