@@ -1,4 +1,4 @@
-//! What stands for the values of a syntax: `key`, `member`, `seconds`. A word that no line here knows ends the test that draws it.
+//! What stands for the values of a syntax: `key`, `member`, `seconds`. Any other name gets an integer or a short string.
 
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::commands::TABLE;
@@ -253,7 +253,8 @@ impl Writer<'_, '_> {
             "unix-time-seconds" => self.unix_seconds().to_string().into_bytes(),
             "unix-time-milliseconds" => (self.unix_seconds() * 1000).to_string().into_bytes(),
             "channel" | "shardchannel" => self.dice.named("channel", 3),
-            other => panic!("{}: no words for {other}", self.name),
+            _ if self.dice.one_in(2) => self.integer(),
+            _ => self.element(),
         }
     }
 

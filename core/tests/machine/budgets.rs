@@ -1,11 +1,14 @@
 //! What scripts pay for the commands that they call, and how much they may write. An entry of the log that takes for ever would stop every
 //! replica, at each start again.
 
-use steadfast_core::commands::{FAMILIES, resolve};
+use std::fs;
+
+use steadfast_core::commands::{TABLE, resolve};
 use steadfast_core::script::sha1_hex;
-use steadfast_core::spec::{CommandSpec, Flags};
+use steadfast_core::spec::Flags;
 use steadfast_lua::Engine;
 
+use crate::table::golden_script;
 use crate::world::{Net, World};
 
 /// Entries of each collection.
@@ -62,164 +65,34 @@ fn called(world: &mut World, line: &str, times: usize, instructions: usize) -> S
     eval(world, &body, &line.split(' ').collect::<Vec<_>>())
 }
 
-/// Commands that may look at much, each asked to do so.
-const HARD: &[&str] = &[
-    "BITCOUNT long",
-    "BITOP NOT to long",
-    "BITPOS long 1",
-    "DELEX long IFDEQ 0",
-    "DELIFEQ long x",
-    "DIGEST long",
-    "DUMP l",
-    "GEORADIUS z -180 -85 100 km",
-    "GEORADIUSBYMEMBER z m1 100 km",
-    "GEORADIUSBYMEMBER_RO z m1 100 km",
-    "GEORADIUS_RO z -180 -85 100 km",
-    "GEOSEARCH z FROMMEMBER m1 BYRADIUS 100 km",
-    "GEOSEARCHSTORE to z FROMMEMBER m1 BYRADIUS 100 km",
-    "GETRANGE long 0 -1",
-    "HGETALL h",
-    "HKEYS h",
-    "HRANDFIELD h 5000",
-    "HSCAN h 0 MATCH nosuch* COUNT 5000",
-    "HVALS h",
-    "KEYS nosuch*",
-    "BLMOVEM l l LEFT RIGHT 0 COUNT 5000 BULK",
-    "LCS text text LEN",
-    "LINSERT l BEFORE nosuch x",
-    "LMOVEM l l LEFT LEFT EXACTLY 5000 OBO",
-    "LPOS l nosuch",
-    "LRANGE l 0 -1",
-    "LREM l 0 nosuch",
-    "PFCOUNT sketch sketch",
-    "PFDEBUG GETREG sketch",
-    "PFMERGE to sketch",
-    "PFSELFTEST",
-    "PUBLISH channel1 message",
-    "PUBSUB CHANNELS nosuch*",
-    "PUBSUB SHARDCHANNELS nosuch*",
-    "SCAN 0 MATCH nosuch* COUNT 5000",
-    "SDIFF s twin",
-    "SDIFFCARD 2 s twin",
-    "SDIFFSTORE to s twin",
-    "SINTER s other",
-    "SINTERCARD 2 s other",
-    "SINTERSTORE to s other",
-    "SMEMBERS s",
-    "SORT l ALPHA LIMIT 0 1",
-    "SORT_RO l ALPHA LIMIT 0 1",
-    "SRANDMEMBER s 5000",
-    "SSCAN s 0 MATCH nosuch* COUNT 5000",
-    "SUBSTR long 0 -1",
-    "SUNION s twin",
-    "SUNIONCARD 2 s twin",
-    "SUNIONSTORE to s twin",
-    "XAUTOCLAIM q g c 100000 0 COUNT 500",
-    "XINFO CONSUMERS qg g1",
-    "XINFO GROUPS qg",
-    "XINFO STREAM q FULL COUNT 0",
-    "XPENDING q g IDLE 100000 - + 10",
-    "XPENDING q g - + 5000",
-    "XRANGE q - +",
-    "XREAD STREAMS q 0",
-    "XREADGROUP GROUP g c STREAMS q 0",
-    "XREVRANGE q + -",
-    "ZDIFF 2 z ztwin",
-    "ZDIFFSTORE to 2 z ztwin",
-    "ZINTER 2 z zother",
-    "ZINTERCARD 2 z zother",
-    "ZINTERSTORE to 2 z zother",
-    "ZRANDMEMBER z 5000",
-    "ZRANGE z 0 -1",
-    "ZRANGEBYLEX z - +",
-    "ZRANGEBYSCORE z -inf +inf",
-    "ZRANGESTORE to z 0 -1",
-    "ZREVRANGE z 0 -1",
-    "ZREVRANGEBYLEX z + -",
-    "ZREVRANGEBYSCORE z +inf -inf",
-    "ZSCAN z 0 MATCH nosuch* COUNT 5000",
-    "ZUNION 2 z ztwin",
-    "ZUNIONSTORE to 2 z ztwin",
-];
-
-/// Those that Redis does not call fast either, and that cost no more than their arguments, or than it was to make what they remove.
-const BOUNDED: &[&str] = &[
-    "BITFIELD",
-    "BLMOVE",
-    "BLMPOP",
-    "BLPOP",
-    "BRPOP",
-    "BRPOPLPUSH",
-    "BZMPOP",
-    "COPY",
-    "DEL",
-    "FLUSHALL",
-    "FLUSHDB",
-    "FUNCTION|HELP",
-    "GEOADD",
-    "GEODIST",
-    "GEOHASH",
-    "GEOPOS",
-    "LINDEX",
-    "LMOVE",
-    "LMPOP",
-    "LSET",
-    "LTRIM",
-    "MSET",
-    "MEMORY|USAGE",
-    "MSETEX",
-    "MSETNX",
-    "OBJECT|ENCODING",
-    "OBJECT|FREQ",
-    "OBJECT|HELP",
-    "OBJECT|IDLETIME",
-    "OBJECT|REFCOUNT",
-    "PSETEX",
-    "PUBSUB|HELP",
-    "PUBSUB|NUMPAT",
-    "PUBSUB|NUMSUB",
-    "PUBSUB|SHARDNUMSUB",
-    "RANDOMKEY",
-    "RENAME",
-    "RESTORE",
-    "RPOPLPUSH",
-    "SCRIPT|HELP",
-    "SET",
-    "SETBIT",
-    "SETEX",
-    "SETRANGE",
-    "XGROUP|CREATE",
-    "XGROUP|CREATECONSUMER",
-    "XGROUP|DELCONSUMER",
-    "XGROUP|DESTROY",
-    "XGROUP|HELP",
-    "XGROUP|SETID",
-    "XINFO|HELP",
-    "XTRIM",
-    "ZMPOP",
-    "ZREMRANGEBYLEX",
-    "ZREMRANGEBYRANK",
-    "ZREMRANGEBYSCORE",
-];
-
 /// Forty walks over five thousand entries are more than a hundred thousand instructions, whichever command walks.
+///
+/// The golden script of a command that scripts can call and that is not `FAST` must have a `# cost:` line. It gives a call that examines
+/// much of the data in [`filled`]. Or it says `bounded`: the command costs no more than its arguments, or than it cost to create what it
+/// removes.
 #[test]
 fn scripts_pay_for_what_they_call() {
-    let mut world = filled();
-    for line in HARD {
-        let outcome = called(&mut world, line, 40, 100_000);
-        assert!(outcome.contains(STOPPED), "{line}: {outcome}");
+    let (mut world, mut tried) = (filled(), 0);
+    for spec in TABLE.specs() {
+        let script =
+            fs::read_to_string(golden_script(spec)).expect("every command has a golden script");
+        let costs: Vec<&str> =
+            script.lines().filter_map(|line| line.strip_prefix("# cost: ")).collect();
+        let needs_cost = !spec.flags.intersects(Flags::FAST | Flags::NO_SCRIPT);
+        assert!(
+            !needs_cost || !costs.is_empty(),
+            "the golden script of {} needs a `# cost:` line",
+            spec.name
+        );
+        for call in costs.into_iter().filter(|cost| *cost != "bounded") {
+            let argv: Vec<&[u8]> = call.split(' ').map(str::as_bytes).collect();
+            assert_eq!(TABLE.resolve(&argv).map(|called| called.name), Ok(spec.name), "{call}");
+            let outcome = called(&mut world, call, 40, 100_000);
+            assert!(outcome.contains(STOPPED), "{call}: {outcome}");
+            tried += 1;
+        }
     }
-    let name = |line: &&str| {
-        let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        resolve(&argv).expect("it is a command").name
-    };
-    let known: Vec<&str> = HARD.iter().map(name).chain(BOUNDED.iter().copied()).collect();
-    let is_slow = |flags: Flags| !flags.contains(Flags::FAST) && !flags.contains(Flags::NO_SCRIPT);
-    let specs = FAMILIES.iter().flat_map(|family| family.commands);
-    for CommandSpec { name, .. } in specs.filter(|spec| is_slow(spec.flags)) {
-        assert!(known.contains(name), "{name} is to be tried here, or to be known as bounded");
-    }
+    assert!(tried > 70, "{tried}");
 }
 
 /// What one short command makes every node copy is no more than it holds, or a few megabytes.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use steadfast_core::commands::FAMILIES;
 use steadfast_generate::{Call, is_dealt, options};
 
-use crate::script::Answer;
+use crate::script::{Answer, scripts};
 
 /// What an error begins with.
 const CODES: [&str; 9] = [
@@ -41,34 +41,12 @@ const UNHEARD: &[(&str, &str)] = &[
     ("ERR Parameter `numFields`", FIELDS_EXPIRE),
     ("ERR The `numfields`", FIELDS_EXPIRE),
     ("ERR invalid expire time, must", FIELDS_EXPIRE),
-    ("ERR FIELDS keyword specified", NEWER),
-    ("ERR Only one of EX", NEWER),
-    ("ERR Only one of FXX", NEWER),
-    ("ERR invalid number of fields", NEWER),
-    ("ERR missing expire time", NEWER),
-    ("ERR unknown argument: ", NEWER),
-    ("ERR Invalid condition. Use IFEQ", NEWER),
-    ("ERR Key should be of string type", NEWER),
-    ("ERR Number of IDs must", NEWER),
-    ("ERR The `numids`", NEWER),
     ("ERR this command can", NEWER),
-    ("ERR BYFLOAT increment", NEWER),
-    ("ERR ENX flag", NEWER),
     ("ERR Increment is not", NEWER),
     ("ERR LBOUND ", NEWER),
     ("ERR UBOUND ", NEWER),
-    ("ERR applied increment", NEWER),
-    ("ERR invalid numkeys value", NEWER),
     ("ERR max_burst and quantity can", NEWER),
     ("ERR the rate is too low", NEWER),
-    ("ERR wrong number of key-value pairs", NEWER),
-    ("ERR Invalid RETRYCOUNT value", NEWER),
-    ("ERR Unrecognized XNACK option", NEWER),
-    ("ERR min-idle-time ", NEWER),
-    ("ERR mode must be SILENT", NEWER),
-    ("ERR number of IDs", NEWER),
-    ("ERR numids must", NEWER),
-    ("ERR syntax error, expected IDS", NEWER),
     ("ERR Insufficient memory, transient memory for LCS", "strings are short here"),
     ("ERR the GET patterns find too much", "strings are short here"),
     ("ERR the reply would be too long", "strings are short here"),
@@ -277,6 +255,12 @@ fn texts() -> BTreeSet<String> {
         }
     }
     found.retain(|text| !UNHEARD.iter().any(|(unheard, _)| text.starts_with(unheard)));
+    // Commands that Redis 7.4 lacks are not drawn. Their errors are those that only golden scripts with a `# since:` line show.
+    let scripts =
+        scripts().into_iter().map(|path| fs::read_to_string(path).expect("scripts are text"));
+    let (newer, older): (Vec<_>, Vec<_>) = scripts.partition(|script| script.contains("# since:"));
+    let (newer, older) = (newer.concat(), older.concat());
+    found.retain(|text| older.contains(text) || !newer.contains(text));
     found.remove("ERR ");
     assert!(found.len() > 50, "the source has its error texts elsewhere");
     found

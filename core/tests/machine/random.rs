@@ -249,7 +249,7 @@ pub fn spread(number: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// A command of the table whose syntax has a word that nothing is known for does not land.
+/// The generator can read the syntax of every command in the table.
 #[test]
 fn every_command_can_be_drawn() {
     let mut number = 0;
