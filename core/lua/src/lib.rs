@@ -190,7 +190,7 @@ fn register_functions(state: &mut State<'_>) -> Result<Vec<Function>, ReplyError
     lua.set_root(Root::Functions, Value::Table(lua.table(0)));
     lua.context.registered.replace(Some(Vec::new()));
     match state.call_script() {
-        (lua, Ok(_)) => Ok(lua.context.registered.take().unwrap_or_default()),
+        (lua, Ok(_)) => Ok(lua.context.registered.take().expect("it was set above")),
         (lua, Err(Thrown { value, .. })) => {
             Err(convert::to_error(lua, value, "ERR Error registering functions: ", ""))
         }

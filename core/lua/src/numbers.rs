@@ -71,8 +71,8 @@ fn general(value: f64, precision: usize) -> String {
         return format!("{sign}{}", if value.is_nan() { "nan" } else { "inf" });
     }
     let text = format!("{value:.*e}", precision - 1);
-    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or(0);
+    let (digits, exponent) = text.split_once('e').expect("a finite number has an exponent");
+    let exponent: i32 = exponent.parse().expect("the exponent is a small integer");
     let trim = |text: &str| {
         let trimmed = if text.contains('.') {
             text.trim_end_matches('0').trim_end_matches('.')

@@ -325,7 +325,7 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let shortest = values.iter().map(|value| value.len()).min().unwrap_or(0);
     let mut values = values.into_iter();
     let mut result = Vec::with_capacity(length);
-    result.extend_from_slice(&values.next().unwrap_or_default());
+    result.extend_from_slice(&values.next().expect("the arity demands a source key"));
     result.resize(length, 0);
     if is_not {
         result.iter_mut().for_each(|byte| *byte = combine(*byte, 0));

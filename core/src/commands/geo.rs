@@ -361,7 +361,7 @@ impl<'a> Query<'a> {
                 return Err(ReplyError::SYNTAX);
             }
         }
-        let name = args.argv().first().copied().unwrap_or_default();
+        let name = args.argv()[0];
         query.check(form, name)?;
         if query.count > 0 && query.order == 0 && !query.any {
             query.order = 1;

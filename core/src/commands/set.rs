@@ -276,7 +276,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
 
 fn sadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, members) = (args.bytes()?, args.rest());
-    let create = || Set::for_members(members.first().copied().unwrap_or_default(), members.len());
+    let create = || Set::for_members(members[0], members.len());
     let added = tx.edit_or_create(key, "sadd", create, |set: &mut Set| {
         set.expect(members.len());
         let added = members.iter().filter(|member| set.add(member)).count();

@@ -150,5 +150,5 @@ impl ScriptReport {
 
 /// The first word of an error.
 fn code_of(error: &[u8]) -> &[u8] {
-    error.split(|byte| *byte == b' ').next().unwrap_or_default()
+    memchr::memchr(b' ', error).map_or(error, |end| &error[..end])
 }

@@ -29,7 +29,7 @@ impl<'a> Args<'a> {
 
     /// How many words are left.
     pub const fn left(&self) -> usize {
-        self.argv.len().saturating_sub(self.next)
+        self.argv.len() - self.next
     }
 
     /// All words, the name included.
@@ -83,7 +83,7 @@ impl<'a> Args<'a> {
 
     /// The words that are left.
     pub fn rest(&mut self) -> &'a [&'a [u8]] {
-        let rest = self.argv.get(self.next..).unwrap_or_default();
+        let rest = &self.argv[self.next..];
         self.next = self.argv.len();
         rest
     }

@@ -200,7 +200,7 @@ impl<'a> Reader<'a> {
     /// Reads the next value or table header.
     fn piece(&mut self) -> Result<Piece<'a>> {
         self.lua.meter().charge(VALUE_INSTRUCTIONS);
-        let kind = self.take(1)?.first().copied().unwrap_or_default();
+        let kind = self.take(1)?[0];
         Ok(match kind {
             0xDC => Piece::Array(self.number(2)? as usize),
             0xDD => Piece::Array(self.number(4)? as usize),

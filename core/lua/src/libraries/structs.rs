@@ -36,7 +36,7 @@ impl<'a> Format<'a> {
     fn new(text: &'a [u8], meter: &'a Meter<'a>) -> Self {
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
         meter.charge(end as u64);
-        Self { text: text.get(..end).unwrap_or_default(), meter, is_big_endian: false, align: 1 }
+        Self { text: &text[..end], meter, is_big_endian: false, align: 1 }
     }
 
     fn number(&mut self, default: i32) -> Result<i32> {
@@ -236,7 +236,7 @@ fn unpack(arguments: Arguments<'_>) -> Result<Results<'_>> {
                 let end = rest.iter().position(|byte| *byte == 0);
                 arguments.lua.meter().charge(end.unwrap_or(rest.len()) as u64 / 4);
                 let end = end.ok_or_else(|| error("unfinished string in data"))?;
-                let string = rest.get(..end).unwrap_or_default();
+                let string = &rest[..end];
                 results.push(arguments.lua.string(string));
                 size = end + 1;
             }

@@ -304,7 +304,7 @@ fn compare(one: &Weighed<'_>, other: &Weighed<'_>) -> Ordering {
 
 /// A text up to the first NUL, where Redis stops to look at it.
 fn shown(text: &[u8]) -> &[u8] {
-    text.split(|byte| *byte == 0).next().unwrap_or_default()
+    memchr::memchr(0, text).map_or(text, |end| &text[..end])
 }
 
 /// Where a pattern has its star.

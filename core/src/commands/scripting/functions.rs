@@ -188,9 +188,9 @@ fn fcall_ro(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 
 fn delete(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // DELETE
-    let name = core::str::from_utf8(args.bytes()?).unwrap_or_default();
+    let name = core::str::from_utf8(args.bytes()?);
     args.end()?;
-    let is_deleted = tx.delete_library(name);
+    let is_deleted = name.is_ok_and(|name| tx.delete_library(name));
     if is_deleted { Ok(Reply::Ok) } else { Err(ReplyError::fixed("ERR Library not found")) }
 }
 

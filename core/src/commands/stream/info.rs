@@ -164,7 +164,7 @@ fn help<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
 fn stream<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let stream = found(view, &mut args)?;
     let wrong = || wrong_subcommand("XINFO", args.argv());
-    let full = match args.argv().get(3..).unwrap_or_default() {
+    let full = match &args.argv()[3..] {
         [] => None,
         [full, rest @ ..] if full.eq_ignore_ascii_case(b"FULL") => match rest {
             [] => Some(SHOWN),

@@ -208,7 +208,7 @@ fn ids_behind(view: &View<'_>, asked: &Asked<'_>) -> Result<Vec<Id>> {
             b"$" => Ok(stream.map_or(Id::MIN, |stream| stream.head().last)),
             b"+" => {
                 let last = stream.and_then(Stream::last).and_then(|entry| entry.id.before());
-                Ok(last.unwrap_or_default())
+                Ok(last.unwrap_or(Id::MIN))
             }
             b">" => Err(ReplyError::fixed(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
@@ -237,7 +237,7 @@ fn newer<'a>(view: &View<'a>, asked: &Asked<'_>, behind: &[Id]) -> Result<Reply<
 fn xreadgroup(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {
     let asked = Asked::parse(args, tx.now(), true)?;
     asked.refuse_repetition(&tx.view())?;
-    let (group, consumer) = asked.group.unwrap_or_default();
+    let (group, consumer) = asked.group.expect("parsing demands the option GROUP");
     let name_work = NAME_WORK_PER_BYTE * (group.len() + consumer.len());
     let streams = asked.streams.len() / 2;
     cost::check_excess(

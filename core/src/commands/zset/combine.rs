@@ -158,7 +158,7 @@ impl<'a> Call<'a> {
         operation: Operation,
         purpose: Purpose,
     ) -> Result<Self> {
-        let (name, count) = (args.argv().first().copied().unwrap_or_default(), args.int()?);
+        let (name, count) = (args.argv()[0], args.int()?);
         if count < 1 {
             let name = alloc::string::String::from_utf8_lossy(name).to_ascii_lowercase();
             let text = format!("ERR at least 1 input key is needed for '{name}' command");

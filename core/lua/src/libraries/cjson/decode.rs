@@ -236,7 +236,7 @@ impl<'a> Parser<'a> {
         let last = loop {
             let plain = self.text.get(self.at..).unwrap_or_default();
             let end = plain.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0));
-            let plain = plain.get(..end.unwrap_or(plain.len())).unwrap_or_default();
+            let plain = end.map_or(plain, |end| &plain[..end]);
             self.at += plain.len();
             match self.byte(self.at) {
                 b'"' => break plain,
