@@ -10,11 +10,15 @@ use crate::script::Script;
 use crate::script::cache::{ScriptSha, parse_sha};
 use crate::spec::CommandSpec;
 
-impl View<'_> {
-    /// Whether `EVALSHA` on this node would find the script with this hex SHA-1, inside a transaction too.
-    pub fn script_exists(&self, sha: &[u8]) -> bool {
-        self.state.has_replicated_script(sha)
-            || !self.state.settings().hears_misses() && self.is_no_writes_script(sha)
+impl<'a> View<'a> {
+    /// The body of the script that `EVALSHA` on this node would find for this hex SHA-1, inside a transaction too. A command that every
+    /// replica runs sees only the replicated cache.
+    pub fn script(&self, sha: &[u8]) -> Option<&'a [u8]> {
+        let (state, sha) = (self.state, parse_sha(sha)?);
+        let sees_local = self.shows_accesses() && !state.settings().hears_misses();
+        let body = state.any_script(&sha)?;
+        (state.has_replicated_script(&sha) || sees_local && Script::declares_no_writes(body))
+            .then_some(&**body)
     }
 
     /// Whether the script with this hex SHA-1 is cached on this node and has the flag `no-writes`.

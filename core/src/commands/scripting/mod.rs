@@ -214,7 +214,7 @@ fn debug<'a>(_: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 fn exists<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     args.bytes()?; // EXISTS
     let found: Vec<Reply<'a>> =
-        args.rest().iter().map(|sha| Reply::flag(view.script_exists(sha))).collect();
+        args.rest().iter().map(|sha| Reply::flag(view.script(sha).is_some())).collect();
     Ok(Reply::Array(found))
 }
 
