@@ -11,14 +11,12 @@ use steadfast_core::state::pubsub::Kind;
 use super::EventLoop;
 use crate::client::login::UserName;
 use crate::client::{Client, WaitingRead};
-use crate::commands::{Found, find};
+use crate::commands::{self, Found, find};
 use crate::errors;
 use crate::replica::UserEvents;
 use crate::resp::Limits;
 use crate::stats::acl_log::{Reason, Refused};
 
-/// Commands that change users: nothing runs behind them on their connection before they are answered.
-const CHANGES_USERS: [&str; 4] = ["ACL|DELUSER", "ACL|LOAD", "ACL|SETUSER", "EXEC"];
 /// Bytes of a request that is taken before it is known who the users are: as much as strangers may send later.
 const EARLY_REQUEST_BYTES_MAX: usize = 160 << 10;
 
@@ -249,7 +247,8 @@ impl EventLoop {
 fn disconnect(client: &Client) {
     let mut session = client.session.borrow_mut();
     (session.authenticated, session.multi) = (false, None);
-    let has_asked = CHANGES_USERS.contains(&session.last_command);
+    let last = commands::TABLE.get(session.last_command.as_bytes());
+    let has_asked = last.is_some_and(|spec| spec.flags.contains(Flags::CHANGES_USERS));
     drop(session);
     let mut replies = client.replies.borrow_mut();
     if has_asked {

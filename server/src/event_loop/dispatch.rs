@@ -202,7 +202,7 @@ impl EventLoop {
             coverage::reached(Mark::RefusedLoading);
             return Err(self.replica.loading_error(&self.front.lifecycle));
         }
-        if call.only_listens && !is_for_subscribers(found.name(), flags) {
+        if call.only_listens && !is_for_subscribers(flags) {
             return Err(errors::only_listens(found.name()));
         }
         if call.monitors && touches_keys(found) {
@@ -222,7 +222,7 @@ impl EventLoop {
                 {
                     return Err(ReplyError::NO_REPLICAS);
                 }
-                self.replica.admit_write(&self.front.env, spec.name).or_else(|error| {
+                self.replica.admit_write(&self.front.env, spec.flags).or_else(|error| {
                     let is_read = !call.in_multi && self.machine().is_read_only_script(spec, argv);
                     if is_read { Ok(()) } else { Err(error) }
                 })
@@ -234,8 +234,7 @@ impl EventLoop {
     /// Refuses a command unless it needs no data. An operator ends a dispute by removing a dead voter, so `RAFT` commands still run.
     #[cold]
     fn admit_while_unhealthy(&mut self, found: Found) -> Result<(), ReplyError> {
-        if found.flags().contains(Flags::STALE)
-            || found.name().starts_with("RAFT|")
+        if found.flags().intersects(Flags::STALE | Flags::WHILE_DIVERGED)
             || is_planted(Canary::DivergedNodeServes)
         {
             return Ok(());
@@ -295,7 +294,7 @@ impl EventLoop {
                 let may_wait = spec.handler.may_wait(argv);
                 if may_wait
                     && !spec.handler.is_write()
-                    && let Err(refusal) = self.replica.admit_write(&self.front.env, spec.name)
+                    && let Err(refusal) = self.replica.admit_write(&self.front.env, spec.flags)
                 {
                     return answer(client, call, &Reply::Error(refusal)); // others were asked before
                 }
@@ -355,8 +354,8 @@ pub(super) fn answer(client: &Client, call: &Call, reply: &Reply<'_>) {
 }
 
 /// Whether a RESP2 client with subscriptions may run a command.
-fn is_for_subscribers(name: &str, flags: Flags) -> bool {
-    flags.is_subscription() || ["PING", "QUIT", "RESET"].contains(&name)
+fn is_for_subscribers(flags: Flags) -> bool {
+    flags.is_subscription() || flags.contains(Flags::WHILE_SUBSCRIBED)
 }
 
 /// What PING answers a RESP2 client with subscriptions: to it, everything is a message.

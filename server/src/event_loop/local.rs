@@ -8,7 +8,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::{self, Unblock};
-use steadfast_core::spec::{CommandSpec, wrong_arity};
+use steadfast_core::spec::{CommandSpec, Flags, wrong_arity};
 
 use super::EventLoop;
 use super::dispatch::{Call, answer};
@@ -171,7 +171,7 @@ impl EventLoop {
         if !self.front.lifecycle.has_started() {
             return Err(self.replica.loading_error(&self.front.lifecycle));
         }
-        self.replica.admit_write(&self.front.env, "ACL")?;
+        self.replica.admit_write(&self.front.env, Flags::empty())?;
         words(self.config(), argv)
     }
 
@@ -196,7 +196,7 @@ impl EventLoop {
             killed_user(self.machine().users(), argv).filter(|_| !self.replica.is_alone())
         {
             self.replica.check_health()?;
-            self.replica.admit_write(&self.front.env, "CLIENT|KILL")?;
+            self.replica.admit_write(&self.front.env, Flags::empty())?;
             return Ok(Some(vec![b"CLIENT".to_vec(), b"KILL".to_vec(), user]));
         }
         let is_set = matches!(argv, [name, sub, ..]
@@ -213,7 +213,7 @@ impl EventLoop {
         if !self.front.lifecycle.has_started() {
             return Err(self.replica.loading_error(&self.front.lifecycle));
         }
-        self.replica.admit_write(&self.front.env, "CONFIG|SET")?;
+        self.replica.admit_write(&self.front.env, Flags::empty())?;
         Ok(Some(words))
     }
 
@@ -289,7 +289,7 @@ impl EventLoop {
 
 /// An upper bound of the memory that a node-local command needs because of its arguments.
 pub(super) fn local_bytes(found: Found, argv: &[&[u8]]) -> usize {
-    let describes = matches!(found.name(), "COMMAND|INFO" | "COMMAND|DOCS");
+    let describes = found.flags().contains(Flags::DESCRIBES_COMMANDS);
     let per_argument = if describes { DESCRIPTION_BYTES } else { LOCAL_BYTES_PER_ARGUMENT };
     argv.iter().map(|argument| LOCAL_BYTES_PER_BYTE * argument.len() + per_argument).sum()
 }

@@ -255,7 +255,7 @@ pub(super) fn leaves_multi(found: Found) -> bool {
                     | LocalHandler::Logged(_)
                     | LocalHandler::Await(_)
                     | LocalHandler::Dump
-            ) || ["QUIT", "RESET"].contains(&spec.name)
+            ) || spec.flags.contains(Flags::NO_QUEUE)
         }
     }
 }

@@ -7,9 +7,6 @@ use super::EventLoop;
 use crate::client::{Client, PauseMode};
 use crate::commands::{Found, LocalHandler, find};
 
-/// What clients say when they have connected, and what ends a pause.
-const GREETINGS: [&str; 4] = ["CLIENT|SETINFO", "CLIENT|SETNAME", "CLIENT|UNPAUSE", "SELECT"];
-
 impl EventLoop {
     /// Whether a command has to wait until the pause is over. Strangers' are refused at once: nothing of theirs is kept.
     #[inline]
@@ -25,7 +22,7 @@ impl EventLoop {
         };
         let Ok(found) = find(argv) else { return false };
         // Whoever is to end it may have to connect first.
-        let goes_on = found.flags().contains(Flags::NO_AUTH) || GREETINGS.contains(&found.name());
+        let goes_on = found.flags().intersects(Flags::NO_AUTH | Flags::NO_PAUSE);
         if goes_on || client.session.borrow().ends.at_sentinel {
             return false;
         }

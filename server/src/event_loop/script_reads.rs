@@ -143,7 +143,7 @@ impl EventLoop {
         } else if self.front.clients.pause_mode().is_some() {
             Err(REPLACED_DURING_PAUSE)
         } else {
-            self.replica.admit_write(&self.front.env, spec.name)
+            self.replica.admit_write(&self.front.env, spec.flags)
         };
         if let Err(error) = admitted {
             self.front.stats.activity.refuse(Some(spec.name), &error);

@@ -11,6 +11,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, By};
+use steadfast_core::spec::Flags;
 use steadfast_replication::api::{Intake, PARCELS_INFLIGHT_BYTES_MAX};
 use steadfast_replication::types::PROPOSAL_WINDOW_BYTES;
 
@@ -22,8 +23,6 @@ use crate::env::Env;
 use crate::errors;
 use crate::frontend::Frontend;
 
-/// Commands that make room and are therefore taken even when the disk is full.
-const MAKES_ROOM: [&str; 4] = ["DEL", "UNLINK", "FLUSHDB", "FLUSHALL"];
 /// Proposals in flight on a single node. One is being synced while the next gathers; more would only make each one smaller.
 const INFLIGHT_MAX_ALONE: usize = 2;
 /// Proposals in flight in a cluster, where each takes a round trip longer.
@@ -81,8 +80,9 @@ fn encode_read(
 
 impl Replica {
     /// Checks that the disk and the queue have room for a write.
-    pub(crate) fn admit_write(&self, env: &Env, name: &str) -> Result<(), ReplyError> {
-        let makes_room = || MAKES_ROOM.contains(&name) && !is_planted(Canary::DeletesNeedRoom);
+    pub(crate) fn admit_write(&self, env: &Env, flags: Flags) -> Result<(), ReplyError> {
+        let makes_room =
+            || flags.contains(Flags::ONLY_DELETES) && !is_planted(Canary::DeletesNeedRoom);
         if self.status().disk_full() && !makes_room() {
             coverage::reached(Mark::RefusedDiskFull);
             return Err(errors::disk_full());

@@ -38,7 +38,7 @@ use crate::config::limits::OutputLimits;
 use crate::env::Env;
 
 /// A transaction, as the statistics name it.
-pub(crate) const EXEC: Running = Running { name: "EXEC", flags: Flags::empty() };
+pub(crate) const EXEC: Running = Running { name: "EXEC", flags: Flags::SKIP_SLOWLOG };
 
 /// All statistics of a node. The fields are borrowed separately while entries are applied.
 #[derive(Debug)]
@@ -247,11 +247,10 @@ impl Activity {
         if took >= self.latency.threshold {
             self.latency.note(event, took, second);
         }
-        if command.name != "EXEC" && self.slowlog.is_slow(took) {
+        if !command.flags.contains(Flags::SKIP_SLOWLOG) && self.slowlog.is_slow(took) {
             let session = client.session.borrow();
             let first = argv.get(..redact::WORDS_MAX).unwrap_or(argv);
-            let words =
-                redact::shortened(&redact::without_secrets(command.name, first), argv.len());
+            let words = redact::shortened(&redact::without_secrets(command, first), argv.len());
             self.slowlog.add(second, took, words, session.ends.client.to_string(), &session.name);
         }
     }

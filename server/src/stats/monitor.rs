@@ -50,7 +50,7 @@ impl Activity {
             return;
         }
         let address = client.session.borrow().ends.client.to_string();
-        let words = redact::without_secrets(finished.command.name, finished.argv);
+        let words = redact::without_secrets(finished.command, finished.argv);
         self.tell((finished.db, &address), words.iter().map(|word| &**word), now, limits);
     }
 

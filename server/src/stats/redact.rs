@@ -2,6 +2,9 @@
 
 use std::borrow::Cow;
 
+use steadfast_core::spec::Flags;
+
+use super::Running;
 use crate::config::is_secret;
 
 /// Words that are kept of a command, and bytes of a word.
@@ -10,12 +13,12 @@ const WORD_BYTES_MAX: usize = 128;
 const REDACTED: &[u8] = b"(redacted)";
 
 /// The words of a command, with `(redacted)` in the place of what Redis never shows.
-pub(super) fn without_secrets<'a>(name: &str, argv: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
+pub(super) fn without_secrets<'a>(command: Running, argv: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
     let is = |word: Option<&&[u8]>, name: &str| {
         word.is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
     };
-    let is_hidden = |at: usize| match name {
-        "AUTH" => at >= 1,
+    let is_hidden = |at: usize| match command.name {
+        name if command.flags.contains(Flags::SECRET_ARGUMENTS) => at >= name.split('|').count(),
         "HELLO" => {
             let (mut option, mut behind_auth) = (2, 0);
             while option < at {
@@ -29,7 +32,7 @@ pub(super) fn without_secrets<'a>(name: &str, argv: &[&'a [u8]]) -> Vec<Cow<'a, 
         "CONFIG|SET" => {
             at >= 3 && at % 2 == 1 && argv.get(at - 1).is_some_and(|name| is_secret(name))
         }
-        "ACL|SETUSER" | "ACL|GETUSER" | "ACL|DELUSER" => at >= 2,
+
         _ => false,
     };
     let word = |(at, word): (usize, &&'a [u8])| {
@@ -62,9 +65,10 @@ pub(super) fn shortened(words: &[Cow<'_, [u8]>], count: usize) -> Vec<Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn told(name: &str, line: &str) -> String {
+    fn told(name: &'static str, line: &str) -> String {
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        let words = without_secrets(name, &argv);
+        let flags = crate::commands::find(&argv).expect("it is a command").flags();
+        let words = without_secrets(Running { name, flags }, &argv);
         words.iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>().join(" ")
     }
 
