@@ -25,7 +25,7 @@ pub(crate) use keys::{radius_target, sort_target};
 pub(crate) use table::wrong_subcommand;
 pub use table::{Table, is_container_of, wrong_arity};
 
-/// A constant set of [`Flags`]: `flags!(FAST | DENY_OOM)`.
+/// A constant set of `Flags`: `flags!(FAST | DENY_OOM)`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __flags {
@@ -34,7 +34,7 @@ macro_rules! __flags {
 #[doc(inline)]
 pub use __flags as flags;
 
-/// A constant set of [`Categories`]: `categories!(WRITE | STRING)`.
+/// A constant set of `Categories`: `categories!(WRITE | STRING)`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __categories {

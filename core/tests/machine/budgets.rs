@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use steadfast_core::commands::{TABLE, resolve};
+use steadfast_core::commands::TABLE;
 use steadfast_core::script::sha1_hex;
 use steadfast_core::spec::Flags;
 use steadfast_lua::Engine;
