@@ -142,6 +142,18 @@ pub(super) const FAMILY: Family<Handler> = Family {
             since: "2.6.0",
             complexity: "O(N) with N being the length in bytes of the script body.",
         },
+        CommandSpec {
+            name: "SCRIPT|SHOW",
+            arity: Arity::Exactly(3),
+            keys: Keys::None,
+            flags: flags!(NO_SCRIPT),
+            categories: categories!(SCRIPTING),
+            handler: Handler::Read(show),
+            summary: "Returns the source of a Lua script in the script cache.",
+            syntax: "sha1",
+            since: "8.0.0",
+            complexity: "O(N) with N being the length in bytes of the script body.",
+        },
     ],
 };
 
@@ -228,7 +240,7 @@ fn flush(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::Ok)
 }
 
-const HELP: [&str; 13] = [
+const HELP: [&str; 15] = [
     "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "DEBUG NO",
     "    Nothing: there is no debugger.",
@@ -240,6 +252,8 @@ const HELP: [&str; 13] = [
     "    Kill the running script, if it is read-only and not in the log.",
     "LOAD <script>",
     "    Load a script into the scripts cache without executing it.",
+    "SHOW <sha1>",
+    "    Show a script from the scripts cache.",
     "HELP",
     "    Print this help.",
 ];
@@ -260,4 +274,12 @@ fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let sha = sha1_hex(body);
     tx.cache_script(sha, body, false)?;
     Ok(Reply::bulk_owned(sha))
+}
+
+/// <https://valkey.io/commands/script-show/>
+fn show<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
+    args.bytes()?; // SHOW
+    view.script(args.bytes()?)
+        .map(Reply::bulk)
+        .ok_or(ReplyError::fixed("NOSCRIPT No matching script."))
 }
