@@ -242,9 +242,7 @@ impl Writer<'_, '_> {
             | "numfields" | "exactly" => self.count(),
             "pattern" => self.dice.word(&PATTERNS),
             "type" => self.dice.word(&["string", "list", "set", "zset", "hash", "other"]),
-            "db" | "destination-db" | "index1" | "index2" => {
-                self.dice.named("", usize::from(DATABASES))
-            }
+            "db" | "destination-db" | "index1" | "index2" => self.dice.named("", DATABASES.into()),
             "seconds" | "frequency" => self.seconds(),
             "milliseconds" => milliseconds(&self.seconds()),
             "ttl" if self.dice.one_in(7) => b"-1".to_vec(),

@@ -199,7 +199,7 @@ impl State {
         for undo in pending.undo.drain() {
             match undo {
                 Undo::Flushed { old, .. } => {
-                    lazy_free.add_databases(keyspace.keep_for_snapshot(*old))
+                    lazy_free.add_databases(keyspace.keep_for_snapshot(*old));
                 }
                 Undo::Replaced { old, .. } => old.value.bury(lazy_free.queue()),
                 Undo::Removed(_) => has_removals = true,

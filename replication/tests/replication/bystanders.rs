@@ -97,7 +97,7 @@ impl Three {
                         follows.push((id, Input::Applied { index, passed: 0, registered: false }));
                     }
                     Output::ChangeRefused { ticket, why } => {
-                        self.refused.push((ticket, why.to_string()))
+                        self.refused.push((ticket, why.to_string()));
                     }
                     other => self.said.push(other),
                 }

@@ -109,7 +109,7 @@ fn bring_about(
                     Ok(ticket) => asked = Some((leader.id, ticket)),
                     // A node that has just started leads before it serves.
                     Err(ClusterError::Rejected(text)) if text.starts_with("LOADING") => {
-                        why_not = Some(ClusterError::Rejected(text))
+                        why_not = Some(ClusterError::Rejected(text));
                     }
                     Err(why) => return Err(why),
                 },

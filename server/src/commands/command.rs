@@ -381,7 +381,7 @@ fn real_call(node: &Context<'_>, argv: &[&[u8]]) -> Vec<Vec<u8>> {
 
 /// The position and the flags of each key of a call.
 fn keys_in(words: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>, ReplyError> {
-    match find(words).map(|found| found.keys()) {
+    match find(words).map(super::Found::keys) {
         Ok(keys) if !keys.flags(0).is_key() => {
             Err(ReplyError::fixed("ERR The command has no key arguments"))
         }

@@ -30,7 +30,8 @@ impl Backpressure {
     pub(super) fn unpark(&mut self, replica: &Replica, front: &Frontend) {
         let mut room = replica.queue_room();
         let admits_all = || front.lifecycle.is_closing() || replica.is_stalled(&front.env);
-        while let Some(client) = self.parked.pop_front_if(|_| room > 0 || admits_all()) {
+        while !self.parked.is_empty() && (room > 0 || admits_all()) {
+            let client = self.parked.pop_front().expect("the queue is not empty");
             room = room.saturating_sub(client.unread_bytes().max(1));
             client.turn.set(Turn::Granted);
             client.replies.borrow_mut().unpark();

@@ -120,7 +120,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             };
             match done {
                 Err(ImportError::Refused { error, .. }) if error.starts_with("LOADING") => {
-                    sleep(ASK_AGAIN).await
+                    sleep(ASK_AGAIN).await;
                 }
                 Err(ImportError::Refused { error, .. }) if error.contains(NO_PASSWORD) => {
                     return Ok(());
@@ -208,7 +208,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                 Err(ImportError::Refused { error, .. })
                     if error.contains("DB index is out of range") =>
                 {
-                    absent = db
+                    absent = db;
                 }
                 Err(why) => return Err(why),
             }
@@ -420,7 +420,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         self.target.finish(&mut self.tally).await?;
         match self.ask_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
             Err(ImportError::Refused { error, .. }) if error.contains(NO_PERSISTENCE) => {
-                self.tally.is_in_memory_only = true
+                self.tally.is_in_memory_only = true;
             }
             synced => synced?,
         }

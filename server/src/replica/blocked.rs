@@ -94,7 +94,7 @@ impl Replica {
         calls.push(Planned::Here(vec![b"RESET".to_vec()]));
         let exec = Some(Box::new(ExecPlan { calls, answers_last: true }));
         self.propose(front, client, Slot::Pending { protocol, exec }, |batch, latest| {
-            push_unsubscribe(batch, client.id, latest)
+            push_unsubscribe(batch, client.id, latest);
         });
         client.replies.borrow_mut().stall(); // later commands must find the connection reset
     }
@@ -183,7 +183,10 @@ impl Replica {
                 self.blocked.insert((sequence, position), to);
             }
         }
-        for (_, to) in self.blocked.requests.extract_if(.., |request, _| !still.contains(request)) {
+        let requests = std::mem::take(&mut self.blocked.requests).into_iter();
+        let (kept, lost) = requests.partition(|(request, _)| still.contains(request));
+        self.blocked.requests = kept;
+        for to in lost.into_values() {
             coverage::reached(Mark::ReplyLost);
             to.client.block_state.unblock_from_keys();
             to.send(clients, &Reply::Error(errors::reply_lost()));

@@ -247,8 +247,8 @@ impl<O> Proposals<O> {
     /// Whoever is still owed an answer then (an install skipped the replies) is handed to `unanswered`.
     pub(super) fn passed(&mut self, sequence: u64, mut unanswered: impl FnMut(O)) {
         self.passed = sequence;
-        while let Some(batch) = self.numbered.pop_front_if(|batch| batch.last_sequence <= sequence)
-        {
+        while self.numbered.front().is_some_and(|batch| batch.last_sequence <= sequence) {
+            let batch = self.numbered.pop_front().expect("there is a first batch");
             self.release(&batch);
             batch.owners.into_iter().flatten().for_each(|(_, owner)| unanswered(owner));
         }
@@ -266,7 +266,8 @@ impl<O> Proposals<O> {
     /// Takes back requests that waited for a number until their deadline: they are definitely not applied.
     pub(super) fn refuse_waiting(&mut self, now: Duration, mut refused: impl FnMut(O)) {
         let mut bytes = 0;
-        while let Some(request) = self.waiting.pop_front_if(|request| request.deadline <= now) {
+        while self.waiting.front().is_some_and(|request| request.deadline <= now) {
+            let request = self.waiting.pop_front().expect("there is a first request");
             bytes += request.bytes;
             refused(request.owner);
         }
@@ -293,9 +294,8 @@ impl<O> Proposals<O> {
 
     /// An injected bug: the sequence numbers of batches that have timed out are given to other requests.
     fn reuse_timed_out_numbers(&mut self) {
-        while let Some(last) =
-            self.numbered.pop_back_if(|batch| batch.settled == batch.owners.len())
-        {
+        while self.numbered.back().is_some_and(|batch| batch.settled == batch.owners.len()) {
+            let last = self.numbered.pop_back().expect("there is a last batch");
             self.next_sequence = last.last_sequence + 1 - last.parcels as u64;
             self.release(&last);
         }

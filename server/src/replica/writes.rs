@@ -112,7 +112,7 @@ impl Replica {
             replies.batch_reads(|ticket, read| {
                 let password = read.credential.provisional(applied).filter(|_| may_be_revoked);
                 self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
-                    encode_read(config, open, client.id, read, password)
+                    encode_read(config, open, client.id, read, password);
                 });
             });
         }
@@ -123,7 +123,7 @@ impl Replica {
         let password = session.credential.provisional(applied).filter(|_| may_be_revoked);
         self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
             encode_as(config, open, session.user.as_deref(), password, |open| {
-                encode(open, LATEST_UNSET)
+                encode(open, LATEST_UNSET);
             });
         });
         front.env.request_flush();
@@ -137,7 +137,7 @@ impl Replica {
         client.replies.borrow_mut().batch_head_read(|ticket, read| {
             let password = read.credential.provisional(applied);
             self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
-                encode_read(env.config(), open, client.id, read, password)
+                encode_read(env.config(), open, client.id, read, password);
             });
         });
         env.request_flush();
@@ -158,11 +158,11 @@ impl Replica {
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         let encode = |batch: &mut Vec<u8>| {
             entry::push_by(batch, By::NODE_ITSELF, |batch| {
-                entry::push_command(batch, entry::NODE_ITSELF, latest, db, &argv)
+                entry::push_command(batch, entry::NODE_ITSELF, latest, db, &argv);
             });
         };
         self.proposals.number_own(self.raft.origin(), encode, |sequence, op| {
-            self.raft.send(Intake::Parcel { sequence, op })
+            self.raft.send(Intake::Parcel { sequence, op });
         })
     }
 

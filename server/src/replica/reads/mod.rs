@@ -135,7 +135,7 @@ impl Replica {
     pub(crate) fn finish_read_round(&mut self, round: u64, index: u64) {
         let index = if is_planted(Canary::ReadBeforeApplied) { 0 } else { index };
         self.reads.rounds.finish(round, index, |to| {
-            to.client.replies.borrow_mut().confirm_read(to.ticket, index)
+            to.client.replies.borrow_mut().confirm_read(to.ticket, index);
         });
     }
 
