@@ -70,7 +70,7 @@ impl Node {
             _ => self.unpersisted.push_back(ready),
         }
         if is_planted(Canary::AckBeforeFsync) {
-            self.persisted(now, number);
+            self.persisted(now, self.writes.number());
         }
         if self.unpersisted.front().is_some_and(|first| !first.written) {
             self.persisted(now, 0);
