@@ -135,7 +135,7 @@ pub trait Listeners: Net {
     /// Reads the certificates and keys that these settings name.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with them. What was in force still is.
+    /// The certificates cannot be used. The previous ones stay in use.
     fn read_tls(&self, _settings: &TlsSettings) -> Result<Renewal, TlsError> {
         Ok(Box::new(|| ()))
     }

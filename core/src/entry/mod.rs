@@ -22,7 +22,7 @@
 //! call     = db u16 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
 //!
-//! Decoding borrows, never allocates more than the input holds, and never panics. Tests: `tests/laws.rs`, `fuzz`.
+//! Decoding borrows, never allocates more than the input holds, and never panics. Tests: `tests/machine/laws.rs`, `fuzz`.
 
 pub mod aliases;
 pub mod name;

@@ -1,5 +1,5 @@
 //! Settings that are part of the replicated state, for they change what is replied or published on every node: one row each in `TABLE`,
-//! which CONFIG GET and CONFIG SET, snapshots and the digest read. What concerns one node alone is none of them (`server/src/config.rs`).
+//! which CONFIG GET and CONFIG SET, snapshots and the digest read. What concerns one node alone is none of them (`server/src/config/`).
 
 use alloc::boxed::Box;
 use alloc::format;

@@ -53,7 +53,7 @@ pub(super) fn is_well_formed(message: &Message) -> bool {
                     && (term..=message.term).contains(&entry.term)
             })
         }
-        // A deposed leader may have saved a snapshot of a later term before its own announcement left.
+        // A deposed leader may send a snapshot of a later term, which it saved after announcing an older one. That is dropped too.
         MessageType::MsgSnapshot => message.get_snapshot().get_metadata().term <= message.term,
         _ => true,
     }

@@ -113,7 +113,7 @@ pub(super) fn all(args: &ClusterArgs) -> Result<Vec<Seen>, ClusterError> {
 /// Who leads: the node that was named, more often than not, or whom it follows, or any other that says so.
 ///
 /// # Errors
-/// A sentence: the named node does not answer, nobody leads, or who does can't be reached from here.
+/// The named node does not answer, there is no leader, or the leader cannot be reached from here.
 pub(super) fn leader(args: &ClusterArgs) -> Result<Leader, ClusterError> {
     let (mut connection, report) = named(args)?;
     if report.leads() {

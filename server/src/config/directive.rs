@@ -100,7 +100,7 @@ impl Directive {
     /// Takes what stands behind its name when the node starts. Answers what there is to be said of it to whoever reads the log.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with it.
+    /// The value is invalid.
     pub(super) fn start(
         &self,
         config: &mut Config,

@@ -20,7 +20,7 @@ pub(super) struct Line {
 /// The lines of a file; comments and empty ones are none.
 ///
 /// # Errors
-/// A sentence that names the line whose quotes are not closed.
+/// The quotes of a line are not closed.
 pub(super) fn lines(path: &str, text: &str) -> Result<Vec<Line>, ConfigError> {
     let mut found = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -43,7 +43,7 @@ pub(super) fn lines(path: &str, text: &str) -> Result<Vec<Line>, ConfigError> {
 /// that includes standard input.
 ///
 /// # Errors
-/// A sentence that names the argument that is wrong.
+/// An argument is malformed, or belongs to no flag.
 pub(super) fn arguments(arguments: &[String]) -> Result<(Option<String>, Vec<Line>), ConfigError> {
     let (file, rest) = match arguments.split_first() {
         Some((first, rest)) if !first.starts_with('-') => (Some(first.clone()), rest),

@@ -92,7 +92,7 @@ impl TlsSettings {
     /// Whether files are named for all that is asked for.
     ///
     /// # Errors
-    /// A sentence that says what is missing.
+    /// A certificate, key or CA setting is missing.
     pub(crate) fn validate(&self) -> Result<(), ValidationError> {
         if !self.is_used() {
             return Ok(());

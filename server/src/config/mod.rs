@@ -314,7 +314,7 @@ impl Config {
     /// Checks what no single flag can.
     ///
     /// # Errors
-    /// A sentence that says what contradicts what.
+    /// A setting is invalid, or contradicts another.
     pub(crate) fn validate(&self) -> Result<(), ValidationError> {
         if self.max_request > MAX_REQUEST_MAX {
             return Err(ValidationError::MaxRequest(self.max_request));

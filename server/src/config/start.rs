@@ -26,7 +26,7 @@ impl Config {
     /// `STEADFAST_SETTINGS` has flags, `REDIS_PASSWORD` a password.
     ///
     /// # Errors
-    /// A sentence that says where something is wrong, and what.
+    /// A file cannot be read, or a setting is unknown, invalid or contradicts another.
     pub fn start(
         arguments: &[String],
         environment: &dyn Fn(&str) -> Option<String>,

@@ -267,7 +267,7 @@ impl Config {
     /// Reads the config file and the ACL file again, and returns the values that a start would have now.
     ///
     /// # Errors
-    /// A start would fail with this message.
+    /// A start would fail with this error.
     pub(crate) fn read_stated_again(&mut self) -> Result<Stated, ConfigError> {
         let mut next = self.clone();
         if self.file.is_some() {

@@ -89,7 +89,7 @@ pub(super) fn may_be_host(text: &str) -> bool {
 /// `1=host:port,2=host:port,3=host:port`.
 ///
 /// # Errors
-/// A sentence that quotes the entry that is wrong.
+/// An entry is not of the form `id=host:port`.
 pub fn parse_cluster(text: &str) -> Result<Vec<Member>, ValueError> {
     let member = |entry: &str| {
         let (id, address) = entry.split_once('=')?;

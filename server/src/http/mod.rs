@@ -58,7 +58,7 @@ pub enum HttpError {
 /// Listens, if the settings name a port, and answers from now on. What comes back has to be answered by the node's event loop.
 ///
 /// # Errors
-/// A sentence: the port can't be had.
+/// The port cannot be bound, or the thread cannot start.
 pub fn open(config: &Config) -> Result<Option<mpsc::Receiver<Question>>, HttpError> {
     let port = config.metrics_port;
     if port == 0 {
@@ -296,7 +296,7 @@ fn format_for(request: &Request<Incoming>) -> Format {
     if is_open { Format::OpenMetrics } else { Format::Prometheus }
 }
 
-/// A sentence.
+/// A response with one line of text.
 fn said(status: StatusCode, text: &str) -> Response<String> {
     response(status, TEXT, format!("{text}\n"))
 }

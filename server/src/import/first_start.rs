@@ -51,7 +51,7 @@ pub struct Predecessor {
 /// Looks for what a Redis has left, and begins to bring it in. To be called once the directory is held, and before the node writes to it.
 ///
 /// # Errors
-/// A sentence: its files are there, and can't be used; or they are gone, and the node holds only a part of what was in them.
+/// The files of Redis cannot be used, or they are gone and the node holds only a part of their data.
 pub fn predecessor(
     config: &Config,
     disk: &impl Disk,

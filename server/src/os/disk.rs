@@ -58,7 +58,7 @@ impl FileDisk {
     /// Opens a data directory, making it if it is missing.
     ///
     /// # Errors
-    /// A sentence: it can't be made or written, or another process holds it.
+    /// The directory cannot be created or written, or another process holds it.
     pub fn open(directory: &str) -> Result<Self, DirectoryError> {
         let path = Path::new(directory);
         let unusable = |source| DirectoryError::Unwritable { dir: directory.to_owned(), source };
@@ -71,7 +71,7 @@ impl FileDisk {
     /// Opens one to look at: nothing is made.
     ///
     /// # Errors
-    /// A sentence: it is not there, can't be read, or a node is running on it.
+    /// The directory is missing or unreadable, or a node is running on it.
     pub fn existing(directory: &str) -> Result<Self, DirectoryError> {
         let path = Path::new(directory);
         let unusable = |source| DirectoryError::Unreadable { dir: directory.to_owned(), source };

@@ -42,7 +42,7 @@ static CRASHES: AtomicBool = AtomicBool::new(true);
 /// Begins to log. Once in a process.
 ///
 /// # Errors
-/// A sentence: the file can't be written.
+/// The log file cannot be written, or logging has already started.
 pub fn start(settings: &LogSettings) -> Result<(), LoggingError> {
     let out = if settings.file.is_empty() {
         Out::Standard

@@ -75,7 +75,7 @@ impl Files {
     /// What a person has named: a file, or a folder in which Redis kept its files.
     ///
     /// # Errors
-    /// A sentence: there is nothing, or it can't be read.
+    /// The directory has no such files, or a manifest cannot be used.
     pub fn named(path: &Path) -> Result<Self, FilesError> {
         let is_named = |end: &str| path.extension().is_some_and(|own| own == end);
         if path.is_dir() {
@@ -112,7 +112,7 @@ impl Files {
     /// What Redis has left in a folder; none if that is nothing.
     ///
     /// # Errors
-    /// A sentence: a manifest can't be read, or names files that are missing.
+    /// A manifest cannot be read, or names files that are missing.
     pub(crate) fn within(folder: &Path, names: &Names) -> Result<Option<Self>, FilesError> {
         let rdb = Some(folder.join(&names.rdb)).filter(|path| path.is_file());
         let (rdb, aof) = (rdb.map(|path| Self::rdb(&path)), Self::append_only(folder, names)?);
@@ -126,7 +126,7 @@ impl Files {
     /// The append-only file in a folder, if there is one.
     ///
     /// # Errors
-    /// A sentence: its manifest can't be read, or names files that are missing.
+    /// Its manifest cannot be read, or names files that are missing.
     pub(crate) fn append_only(folder: &Path, names: &Names) -> Result<Option<Self>, FilesError> {
         let manifest_name = format!("{}.manifest", names.aof);
         let (inner, alone) = (folder.join(&names.folder), folder.join(&manifest_name));

@@ -76,7 +76,7 @@ impl Credentials {
     /// Reads what the settings name, if anybody speaks TLS.
     ///
     /// # Errors
-    /// A sentence that names the file that can't be used.
+    /// A file or setting cannot be used, or the handshake thread cannot start.
     pub fn new(settings: &TlsSettings) -> Result<Self, TlsError> {
         let (handshakes, asked) = mpsc::unbounded_channel();
         let credentials = Self { held: Arc::default(), handshakes };
