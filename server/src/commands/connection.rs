@@ -489,7 +489,7 @@ fn reset(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
     if session.monitors {
         node.set_monitor(session, false);
     }
-    node.front.end_tracking(session);
+    node.front.set_tracking(session, None);
     session.reset(node.front.lifecycle.is_serving() && is_open(node), node.log_time());
     LocalOutcome::Reply(Reply::status("RESET"))
 }

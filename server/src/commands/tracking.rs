@@ -105,13 +105,11 @@ fn tracking(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Lo
         }
     });
     new.map(|new| {
-        let old = std::mem::replace(&mut session.tracking, new.map(Box::new));
+        node.front.set_tracking(session, new);
         session.tracking_login = session
             .tracking
             .is_some()
             .then(|| PastLogin::of(session, TRACKING_ON, node.view().log_time()));
-        node.front.tracking.set(session.id, old.as_deref(), session.tracking.as_deref());
-        node.front.env.request_flush(); // the table may have to be freed
         Reply::Ok
     })
     .into()

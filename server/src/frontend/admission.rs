@@ -102,7 +102,7 @@ impl Frontend {
     pub(crate) fn dismiss(&mut self, id: u64) {
         let Some(client) = self.clients.remove(id) else { return };
         self.stats.activity.monitor(&client, false);
-        self.end_tracking(&mut client.session.borrow_mut());
+        self.set_tracking(&mut client.session.borrow_mut(), None);
         self.stats.counters.ended_by_output +=
             u64::from(client.replies.borrow().is_over_output_limit());
         if client.replies.borrow().is_evicted() {

@@ -12,6 +12,7 @@ pub(crate) use admission::Admission;
 use crate::client::Clients;
 use crate::client::budget::Budget;
 use crate::client::session::{Connections, Session, Usage};
+use crate::client::tracking_mode::Mode;
 use crate::env::Env;
 use crate::lifecycle::Lifecycle;
 use crate::stats::Stats;
@@ -42,10 +43,13 @@ impl Frontend {
         (&mut self.tracking, InvalidationContext { env: &self.env, clients: &self.clients, state })
     }
 
-    /// Switches CLIENT TRACKING off for a session.
-    pub(crate) fn end_tracking(&mut self, session: &mut Session) {
-        if let Some(mode) = session.tracking.take() {
-            self.tracking.set(session.id, Some(&mode), None);
+    /// Sets the CLIENT TRACKING mode of a session; `None` switches tracking off. A queued command may run after its connection has
+    /// ended. Tracking then stays off, because nothing would end it.
+    pub(crate) fn set_tracking(&mut self, session: &mut Session, mode: Option<Mode>) {
+        let mode = mode.filter(|_| self.clients.get(session.id).is_some());
+        let old = std::mem::replace(&mut session.tracking, mode.map(Box::new));
+        self.tracking.set(session.id, old.as_deref(), session.tracking.as_deref());
+        if old.is_some() {
             self.env.request_flush(); // the table may have to be freed
         }
     }
@@ -78,5 +82,26 @@ impl Frontend {
     /// Adds an entry to the ACL log.
     pub(crate) fn log_denial(&mut self, refused: Refused, now: UnixMillis) {
         self.stats.acl_log.note(refused, now.0, self.env.config().acllog_max_len);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::config::Config;
+    use crate::os::SystemClock;
+
+    /// CLIENT TRACKING in a transaction runs when the transaction is applied, which may be after its connection has ended.
+    #[test]
+    fn a_closed_connection_cannot_begin_tracking() {
+        let mut front = Frontend::new(Env::new(Config::default(), SystemClock, Rc::new(())), 1);
+        let client = front.admit_importer();
+        front.set_tracking(&mut client.session.borrow_mut(), Some(Mode::default()));
+        assert!(front.tracking.is_on());
+        front.dismiss(client.id);
+        front.set_tracking(&mut client.session.borrow_mut(), Some(Mode::default()));
+        assert!(!front.tracking.is_on());
     }
 }
