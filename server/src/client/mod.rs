@@ -40,9 +40,12 @@ use crate::resp::Protocol;
 /// The bytes that a connection reads at a time. It exceeds most requests, so a shorter read means that nothing more has arrived.
 pub(crate) const READ_BYTES: usize = 16 * 1024;
 
+/// The bytes that a parked connection may add to the queue of proposals in its turn. A larger request is added as a whole.
+const TURN_BYTES: usize = 64 << 10;
+
 /// A connection's permission to add requests to a full queue.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Turn {
+enum Turn {
     /// It has none.
     None,
     /// It was woken, and has not added a request yet.
@@ -59,8 +62,7 @@ pub(crate) struct Client {
     pub(crate) replies: RefCell<ReplyQueue>,
     pub(crate) account: Rc<Account>,
     pub(crate) block_state: BlockState,
-    /// Belongs to `event_loop/backpressure.rs`.
-    pub(crate) turn: Cell<Turn>,
+    turn: Cell<Turn>,
     /// The index of the last applied entry that held a request of this client.
     last_write: Cell<u64>,
     /// A request of this client timed out, and its outcome is unknown until this sequence number is applied. 0 if there is none.
@@ -202,6 +204,25 @@ impl Client {
             self.last_write.set(applied_index);
         }
         Some(self.last_write.get())
+    }
+
+    /// Wakes a parked connection, and lets it add requests to a full queue until [`Self::end_turn`].
+    pub(crate) fn begin_turn(&self) {
+        self.turn.set(Turn::Granted);
+        self.replies.borrow_mut().unpark();
+    }
+
+    /// Whether the connection may add a request to a full queue that holds `queued_bytes`.
+    pub(crate) fn has_turn(&self, queued_bytes: usize) -> bool {
+        if let Turn::Granted = self.turn.get() {
+            self.turn.set(Turn::Until(queued_bytes + TURN_BYTES));
+        }
+        matches!(self.turn.get(), Turn::Until(end) if queued_bytes < end)
+    }
+
+    #[inline]
+    pub(crate) fn end_turn(&self) {
+        self.turn.set(Turn::None);
     }
 
     /// Records the bytes of unread input, and the free capacity after them.

@@ -47,7 +47,7 @@ use crate::replica::wait::Awaited;
 pub enum LocalHandler {
     /// A function of session and node.
     Plain(fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome),
-    /// MULTI, EXEC, DISCARD, WATCH and UNWATCH: `dispatch` carries them out.
+    /// MULTI. The event loop runs this variant and the following ones itself (`event_loop/local.rs`).
     Multi,
     /// EXEC
     Exec,

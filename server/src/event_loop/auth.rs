@@ -87,7 +87,7 @@ impl EventLoop {
         for client in self.front.clients.iter().filter(|client| client.id != entry::NODE_ITSELF) {
             let is_local = client.session.borrow().ends.client.is_local();
             if self.config().protected_mode && !is_local {
-                disconnect(client);
+                log_out(client);
             } else {
                 client.session.borrow_mut().authenticated = true;
             }
@@ -180,13 +180,13 @@ impl EventLoop {
                 !was_revoked && (!is_narrower || self.may_listen(client, now))
             };
             let must_go = |client: &&Client| now.as_ref().is_none_or(|now| !may_stay(client, now));
-            self.clients_of(name).filter(must_go).for_each(disconnect);
+            self.clients_of(name).filter(must_go).for_each(log_out);
             if let Some(now) = now {
                 self.drop_revoked_reads(name, now, *time);
             }
             self.drop_revoked_observers(name, now.as_deref(), *time);
         }
-        events.disconnected.iter().flat_map(|name| self.clients_of(name)).for_each(disconnect);
+        events.disconnected.iter().flat_map(|name| self.clients_of(name)).for_each(log_out);
         if events.is_file_loaded {
             self.startup.note_files_synchronized(&mut self.replica, &mut self.front, false);
         }
@@ -200,10 +200,8 @@ impl EventLoop {
                 && read.credential.was_revoked(user, changed)
         };
         for client in self.front.clients.iter() {
-            let mut replies = client.replies.borrow_mut();
-            if replies.has_read(is_revoked) {
-                replies.abandon();
-                replies.wake();
+            if client.replies.borrow().has_read(is_revoked) {
+                client.disconnect();
             }
         }
     }
@@ -221,7 +219,7 @@ impl EventLoop {
                 .any(|login| login.was_revoked(name, now, changed, permits));
             drop(session);
             if is_revoked {
-                disconnect(client);
+                log_out(client);
             }
         }
     }
@@ -243,18 +241,16 @@ impl EventLoop {
     }
 }
 
-/// Ends a connection. Whoever has asked for it is answered; others are told nothing more.
-fn disconnect(client: &Client) {
+/// Closes a connection that has lost its access. A client that has changed the users itself still gets its reply.
+fn log_out(client: &Client) {
     let mut session = client.session.borrow_mut();
     (session.authenticated, session.multi) = (false, None);
     let last = commands::TABLE.get(session.last_command.as_bytes());
     let has_asked = last.is_some_and(|spec| spec.flags.contains(Flags::CHANGES_USERS));
     drop(session);
-    let mut replies = client.replies.borrow_mut();
     if has_asked {
-        replies.miss_messages();
+        client.replies.borrow_mut().miss_messages();
     } else {
-        replies.abandon();
-        replies.wake();
+        client.disconnect();
     }
 }

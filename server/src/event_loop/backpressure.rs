@@ -5,14 +5,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::EventLoop;
+use crate::client::Client;
 use crate::client::session::Consistency;
-use crate::client::{Client, Turn};
 use crate::commands::{Found, LocalHandler, find};
 use crate::frontend::Frontend;
 use crate::replica::Replica;
-
-/// The bytes that a parked connection may add to the queue in its turn. A larger request is added as a whole.
-const TURN_BYTES: usize = 64 << 10;
 
 /// The parked connections, in the order of their turns.
 #[derive(Debug, Default)]
@@ -33,8 +30,7 @@ impl Backpressure {
         while !self.parked.is_empty() && (room > 0 || admits_all()) {
             let client = self.parked.pop_front().expect("the queue is not empty");
             room = room.saturating_sub(client.unread_bytes().max(1));
-            client.turn.set(Turn::Granted);
-            client.replies.borrow_mut().unpark();
+            client.begin_turn();
         }
     }
 }
@@ -49,11 +45,7 @@ impl EventLoop {
 
     #[cold]
     fn park(&mut self, client: &Rc<Client>, argv: &[&[u8]]) -> bool {
-        let queued = self.replica.proposals().waiting_bytes();
-        if let Turn::Granted = client.turn.get() {
-            client.turn.set(Turn::Until(queued + TURN_BYTES));
-        }
-        if matches!(client.turn.get(), Turn::Until(end) if queued < end)
+        if client.has_turn(self.replica.proposals().waiting_bytes())
             || self.front.lifecycle.is_closing()
             || self.replica.is_stalled(&self.front.env)
             || !self.is_logged(client, argv)

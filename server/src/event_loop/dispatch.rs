@@ -23,7 +23,7 @@ use crate::commands::{Found, LocalHandler, find, known_name};
 use crate::errors;
 use crate::replica::sandbox::contain_read;
 use crate::resp::Protocol;
-use crate::stats::Running;
+use crate::stats::{Counter, Running};
 
 /// The session's state when a command arrives, read once.
 #[allow(clippy::struct_excessive_bools)] // each is a fact of its own
@@ -78,7 +78,7 @@ impl EventLoop {
         if argv.is_empty() {
             return; // an empty multibulk is no command, and is owed no reply
         }
-        self.front.stats.counters.command_received();
+        self.front.stats.counters.add(Counter::CommandsReceived, 1);
         let (only_listens, served) =
             (self.only_listens(client), self.front.lifecycle.serves(client.id));
         let call = {
@@ -172,10 +172,10 @@ impl EventLoop {
             client.charge_session();
             answer(client, call, &Reply::Error(errors::exec_aborted_by(&error)));
         } else if is_http(argv) {
-            self.front.stats.counters.cut_off_http(self.front.env.now());
+            self.front.stats.counters.log_http_request(self.front.env.now());
             client.replies.borrow_mut().abandon(); // it is told nothing
         } else {
-            self.front.stats.counters.answered_by(&error);
+            self.front.stats.counters.note_rejection(&error);
             client.session.borrow_mut().fail_multi();
             answer(client, call, &Reply::Error(error));
         }
@@ -239,7 +239,7 @@ impl EventLoop {
         {
             return Ok(());
         }
-        self.front.stats.counters.refused += 1;
+        self.front.stats.counters.add(Counter::Refused, 1);
         self.replica.check_health()
     }
 

@@ -55,7 +55,7 @@ impl EventLoop {
 
     fn apply(&mut self, entries: &[Committed]) {
         let (env, clients) = (&self.front.env, &self.front.clients);
-        let Stats { counters, activity, acl_log } = &mut self.front.stats;
+        let Stats { counters, activity, acl_log, .. } = &mut self.front.stats;
         let users_digest = self.replica.machine().users().digest();
         let node = NodeParts {
             env,

@@ -28,9 +28,9 @@ impl EventLoop {
                 continue;
             }
             let nodes = topology::nodes(self.view(), &session);
-            let slot = |id: u64| nodes.iter().find(|node| node.id == id);
-            let Some(new) = slot(leader) else { continue };
-            let old = slot(before).unwrap_or(new); // it may have been removed
+            let find_node = |id: u64| nodes.iter().find(|node| node.id == id);
+            let Some(new) = find_node(leader) else { continue };
+            let old = find_node(before).unwrap_or(new); // it may have been removed
             let payload = format!(
                 "{} {} {} {} {}",
                 self.config().sentinel_master,

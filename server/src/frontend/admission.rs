@@ -15,6 +15,7 @@ use crate::client::{Client, Clients};
 use crate::config::Config;
 use crate::errors;
 use crate::resp::Protocol;
+use crate::stats::Counter;
 
 /// The memory of a connection without its buffers: its task, its session and the socket's registration.
 const CONNECTION_BYTES: usize = 2 << 10;
@@ -79,8 +80,10 @@ impl Admission<'_> {
 impl Frontend {
     /// Counts the result of [`Admission::admit`], and registers an admitted client.
     pub(crate) fn register(&mut self, admitted: &Result<Rc<Client>, ReplyError>) {
-        self.stats.counters.connections_received += 1;
-        self.stats.counters.connections_rejected += u64::from(Admission::is_rejected(admitted));
+        self.stats.counters.add(Counter::ConnectionsReceived, 1);
+        self.stats
+            .counters
+            .add(Counter::ConnectionsRejected, u64::from(Admission::is_rejected(admitted)));
         if let Ok(client) = admitted {
             self.clients.insert(Rc::clone(client));
         }
@@ -103,10 +106,12 @@ impl Frontend {
         let Some(client) = self.clients.remove(id) else { return };
         self.stats.activity.monitor(&client, false);
         self.set_tracking(&mut client.session.borrow_mut(), None);
-        self.stats.counters.ended_by_output +=
-            u64::from(client.replies.borrow().is_over_output_limit());
+        self.stats.counters.add(
+            Counter::OutputLimitDisconnections,
+            u64::from(client.replies.borrow().is_over_output_limit()),
+        );
         if client.replies.borrow().is_evicted() {
-            self.stats.counters.evicted_clients += 1;
+            self.stats.counters.add(Counter::EvictedClients, 1);
             let (address, limit) =
                 (&client.session.borrow().ends.client, self.clients.budget().limit());
             tracing::warn!(

@@ -9,6 +9,7 @@ use steadfast_core::machine::StateMachine;
 use super::Frontend;
 use crate::client::Client;
 use crate::config::limits::OutputLimit;
+use crate::stats::Counter;
 
 /// The clients to disconnect, largest first, so that the rest fits into `limit`. Each item has a size and whether it may be disconnected.
 fn excess<T>(mut all: Vec<(usize, bool, T)>, limit: u64) -> impl Iterator<Item = T> {
@@ -37,7 +38,7 @@ impl Frontend {
         if is_fine || client.id == NODE_ITSELF {
             return false;
         }
-        self.stats.counters.ended_by_query += 1;
+        self.stats.counters.add(Counter::QueryLimitDisconnections, 1);
         let about = self.describe_client(machine, &session);
         tracing::warn!(
             "Closing client that reached max query buffer length (client-query-buffer-limit is {limit}): {}",
@@ -63,7 +64,7 @@ impl Frontend {
         };
         let all = self.clients.iter().map(taken).collect();
         for client in excess(all, limit) {
-            self.stats.counters.evicted_clients += 1;
+            self.stats.counters.add(Counter::EvictedClients, 1);
             let about = self.describe_client(machine, &client.session.borrow());
             tracing::info!("Evicting client (maxmemory-clients is {limit}): {}", about.trim_end());
             client.disconnect();

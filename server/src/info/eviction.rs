@@ -1,6 +1,7 @@
 //! What is said of `maxmemory` and of what it costs: everything that INFO and MEMORY know of it stands here.
 
 use super::NodeView;
+use crate::stats::Counter;
 
 /// The limit, and what it has led to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,9 +45,10 @@ impl Eviction {
             policy: setting("maxmemory-policy"),
             protects: setting("evict-protect") == "yes",
             evicted_keys: statistics.evicted_keys,
-            refused: statistics.refused_full + node.front.stats.counters.refused_full,
+            refused: statistics.refused_full
+                + node.front.stats.counters.get(Counter::RefusedOutOfMemory),
             refused_protected: statistics.refused_protected
-                + node.front.stats.counters.refused_protected,
+                + node.front.stats.counters.get(Counter::RefusedByProtection),
             is_full_of_protected_keys: machine.is_full_of_protected_keys(),
             lock_like_bytes,
             is_lock_protection_lifted: protected_bytes.is_some_and(|bytes| lock_like_bytes > bytes),

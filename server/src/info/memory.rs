@@ -42,7 +42,7 @@ impl Memory {
         let used = counted.max(size_of_val(machine) as u64);
         Self {
             used,
-            peak: node.front.stats.activity.peak_bytes.max(used),
+            peak: node.front.stats.samples().peak_bytes.max(used),
             overhead: holdings.overhead_bytes + (used - counted),
             keys: holdings.keys,
             scripts: holdings.script_bytes,
@@ -50,7 +50,7 @@ impl Memory {
             lua: node.sandbox.memory_bytes() as u64,
             clients: node.connections(session).bytes as u64,
             resident: usage.resident_bytes,
-            startup: node.front.stats.activity.startup_bytes,
+            startup: node.front.stats.samples().startup_bytes,
             total: usage.total_bytes,
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use steadfast_replication::types::StateHealth;
 
 use super::{Asked, Fields, Value};
+use crate::stats::Counter;
 
 /// Seconds as Redis has them; -1 for what was not.
 fn seconds(time: Option<Duration>) -> Value {
@@ -63,11 +64,11 @@ pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("aof_pending_rewrite", 0);
     out.put("aof_buffer_length", 0);
     out.put("aof_pending_bio_fsync", 0);
-    out.put("aof_delayed_fsync", node.front.stats.counters.delayed_syncs);
+    out.put("aof_delayed_fsync", node.front.stats.counters.get(Counter::DelayedSyncs));
     out.put("log_bytes", status.log_bytes());
     out.put("snapshot_index", status.snapshot_index());
     out.put(
         "snapshot_step_usec_max",
-        node.front.stats.counters.snapshot_step_max.as_micros() as u64,
+        node.front.stats.samples().snapshot_step_max.as_micros() as u64,
     );
 }

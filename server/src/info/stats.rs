@@ -4,17 +4,19 @@ use steadfast_core::state::pubsub::Kind;
 
 use super::eviction::Eviction;
 use super::{Asked, Fields, Value};
+use crate::stats::Counter;
 
 pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     let counters = &node.front.stats.counters;
     let (activity, machine) = (&node.front.stats.activity, node.machine().statistics());
     let (traffic, lookups) = (&activity.traffic, node.machine().lookups());
-    let [ops, input, output] = activity.rates.each_ref().map(crate::stats::Rate::per_second);
+    let [ops, input, output] =
+        node.front.stats.samples().rates.each_ref().map(crate::stats::Rate::per_second);
     let zeros = |out: &mut Fields, names: &[&'static str]| {
         names.iter().for_each(|name| out.put(*name, 0));
     };
-    out.put("total_connections_received", counters.connections_received);
-    out.put("total_commands_processed", counters.commands_received);
+    out.put("total_connections_received", counters.get(Counter::ConnectionsReceived));
+    out.put("total_commands_processed", counters.get(Counter::CommandsReceived));
     out.put("instantaneous_ops_per_sec", ops.round() as u64);
     out.put("total_net_input_bytes", traffic.received.get());
     out.put("total_net_output_bytes", traffic.sent.get());
@@ -23,7 +25,7 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("instantaneous_output_kbps", Value::Float(output / 1024.0, 2));
     out.put("instantaneous_input_repl_kbps", Value::Float(0.0, 2));
     out.put("instantaneous_output_repl_kbps", Value::Float(0.0, 2));
-    out.put("rejected_connections", counters.connections_rejected);
+    out.put("rejected_connections", counters.get(Counter::ConnectionsRejected));
     zeros(out, &["sync_full", "sync_partial_ok", "sync_partial_err"]);
     out.put("expired_subkeys", machine.expired_fields);
     out.put("expired_keys", machine.expired_keys);
@@ -34,7 +36,7 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("refused_out_of_memory", eviction.refused);
     out.put("evicted_lock_like_keys", eviction.evicted_lock_like_keys);
     out.put("refused_by_evict_protection", eviction.refused_protected);
-    out.put("evicted_clients", counters.evicted_clients);
+    out.put("evicted_clients", counters.get(Counter::EvictedClients));
     zeros(out, &["total_eviction_exceeded_time", "current_eviction_exceeded_time"]);
     out.put("keyspace_hits", lookups.hits);
     out.put("keyspace_misses", lookups.misses);
@@ -56,8 +58,14 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("total_reads_processed", traffic.reads.get());
     out.put("total_writes_processed", traffic.writes.get());
     zeros(out, &["io_threaded_reads_processed", "io_threaded_writes_processed"]);
-    out.put("client_query_buffer_limit_disconnections", counters.ended_by_query);
-    out.put("client_output_buffer_limit_disconnections", counters.ended_by_output);
+    out.put(
+        "client_query_buffer_limit_disconnections",
+        counters.get(Counter::QueryLimitDisconnections),
+    );
+    out.put(
+        "client_output_buffer_limit_disconnections",
+        counters.get(Counter::OutputLimitDisconnections),
+    );
     zeros(out, &["reply_buffer_shrinks", "reply_buffer_expands"]);
     let refused = node.front.stats.acl_log.counts();
     out.put("acl_access_denied_auth", refused.auth);
@@ -67,7 +75,7 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("total_requests_applied", machine.requests);
     out.put("requests_too_late", machine.too_late);
     out.put("contained_panics", machine.contained_panics);
-    out.put("scrub_rounds", counters.scrub_rounds);
+    out.put("scrub_rounds", counters.get(Counter::ScrubRounds));
 }
 
 pub(super) fn keyspace(Asked { node, .. }: Asked<'_>, out: &mut Fields) {

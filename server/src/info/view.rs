@@ -49,7 +49,7 @@ impl<'a> NodeView<'a> {
     }
 
     pub(crate) fn uptime(self) -> Duration {
-        self.front.env.now().saturating_sub(self.front.stats.counters.started)
+        self.front.env.now().saturating_sub(self.front.stats.samples().started)
     }
 
     /// Fails with `LOADING` until the node serves clients.

@@ -27,8 +27,7 @@ use crate::env::Env;
 use crate::errors;
 use crate::lifecycle::FatalError;
 use crate::ports::Observer;
-use crate::stats::counters::Counters;
-use crate::stats::{Activity, EXEC, Finished, Running};
+use crate::stats::{Activity, Counter, Counters, EXEC, Finished, Running};
 use crate::tracking::{InvalidationContext, Own, Tracking};
 
 /// What applied entries have done to users, and so to their connections.
@@ -364,7 +363,7 @@ impl Sink for ClientSink<'_, '_> {
     fn passed(&mut self, sequence: u64) {
         self.proposals.passed(sequence, |to| {
             coverage::reached(Mark::ReplyLost);
-            self.cx.counters.unknown += 1;
+            self.cx.counters.add(Counter::UnknownOutcomes, 1);
             to.send(self.cx.clients, &Reply::Error(errors::reply_lost()));
         });
     }

@@ -12,6 +12,7 @@ use steadfast_replication::types::Role;
 
 use super::Replica;
 use crate::frontend::Frontend;
+use crate::stats::Counter;
 
 /// Keys that are chosen in a turn at the most: some half a millisecond.
 const VICTIMS_MAX: usize = 256;
@@ -199,9 +200,11 @@ impl Evictor {
         replica: &Replica,
         front: &mut Frontend,
     ) -> ReplyError {
-        front.stats.counters.refused_full += 1;
-        front.stats.counters.refused_protected +=
-            u64::from(replica.machine.is_full_of_protected_keys());
+        front.stats.counters.add(Counter::RefusedOutOfMemory, 1);
+        front.stats.counters.add(
+            Counter::RefusedByProtection,
+            u64::from(replica.machine.is_full_of_protected_keys()),
+        );
         self.log_refusals(replica, front);
         replica.machine.out_of_memory()
     }
@@ -233,7 +236,7 @@ impl Evictor {
                  without a TTL and locks (`evict-protect`), or keys that match `evict-protect-keys`. Writes that need more are refused \
                  with OOM; nothing was lost. Delete keys, give them a TTL, change those settings, or {}",
                 replica.machine.used_bytes(),
-                Self::how_to_raise_limit(replica,)
+                Self::how_to_raise_limit(replica)
             );
         }
     }
@@ -249,7 +252,8 @@ impl Evictor {
     /// Logs that writes are refused, at the first one and then once an hour: nobody may read the clients' logs.
     pub(crate) fn log_refusals(&mut self, replica: &Replica, front: &Frontend) {
         self.watch_protection(replica, front);
-        let refused = replica.machine.statistics().refused_full + front.stats.counters.refused_full;
+        let refused = replica.machine.statistics().refused_full
+            + front.stats.counters.get(Counter::RefusedOutOfMemory);
         let now = front.env.now();
         let is_known =
             |(at, then): (Duration, u64)| refused == then || now < at + REFUSAL_LOGGED_EVERY;

@@ -2,7 +2,7 @@
 //!
 //! A write is encoded into the open batch (`writes.rs`), gets a sequence number at the next flush (`proposals.rs`), and goes to the Raft
 //! driver (`raft.rs`). Every node answers its own clients from its own apply (`apply.rs`). A read waits until the state has reached a read
-//! index (`reads.rs`). A blocking command waits in the replicated state, and `blocked.rs` remembers who gets its reply.
+//! index (`reads/`). A blocking command waits in the replicated state, and `blocked.rs` remembers who gets its reply.
 //!
 //! [`Replica`] never runs a client's command by itself. Its methods return, or mark as ready, whatever the event loop has to do next.
 //!

@@ -9,6 +9,7 @@ use steadfast_core::base::coverage::{self, Mark};
 
 use super::Replica;
 use crate::frontend::Frontend;
+use crate::stats::Counter;
 
 /// Bytes read for each millisecond since the last step, and in one step at the most.
 const BYTES_PER_MILLISECOND: u128 = 1 << 10;
@@ -34,7 +35,7 @@ impl Scrubber {
         match replica.machine.step_scrub(bytes as usize) {
             Ok(true) => {
                 coverage::reached(Mark::StateScrubbed);
-                front.stats.counters.scrub_rounds += 1;
+                front.stats.counters.add(Counter::ScrubRounds, 1);
                 self.due_since = now + ROUND_EVERY;
             }
             Ok(false) => self.due_since = now,

@@ -22,6 +22,7 @@ use crate::config::Config;
 use crate::env::Env;
 use crate::errors;
 use crate::frontend::Frontend;
+use crate::stats::Counter;
 
 /// Proposals in flight on a single node. One is being synced while the next gathers; more would only make each one smaller.
 const INFLIGHT_MAX_ALONE: usize = 2;
@@ -261,13 +262,13 @@ impl Replica {
                 to.client.block_state.unblock_from_keys(); // it will never be applied
             }
             coverage::reached(if no_leader { Mark::RefusedNoQuorum } else { Mark::RefusedBusy });
-            counters.refused += 1;
+            counters.add(Counter::Refused, 1);
             to.send(clients, &Reply::Error(unsent.clone()));
         });
         let numbered = self.proposals.last_sequence();
         self.proposals.give_up(until, |to| {
             coverage::reached(Mark::UnknownAnswered);
-            counters.unknown += 1;
+            counters.add(Counter::UnknownOutcomes, 1);
             to.client.note_unknown_outcome(numbered);
             // The request may still block or subscribe. Closing the connection undoes that.
             let may_block = to.client.block_state.blocking_ticket() == Some(to.ticket);

@@ -1,96 +1,78 @@
-//! Counters of this node, for INFO. Not part of the state.
+//! The event counters of this node, for INFO and the metrics.
 
 use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 
-/// Event counts since the start or CONFIG RESETSTAT.
-#[derive(Debug)]
-pub(crate) struct Counters {
-    pub(crate) started: Duration,
-    /// The same on the wall clock, in milliseconds.
-    pub(crate) started_ms: u64,
-    pub(crate) connections_received: u64,
-    pub(crate) connections_rejected: u64,
-    pub(crate) commands_received: u64,
-    /// Requests that were answered as surely not applied: CLUSTERDOWN, TRYAGAIN, LOADING.
-    pub(crate) refused: u64,
-    /// Requests that were answered UNKNOWN.
-    pub(crate) unknown: u64,
-    /// The longest that a snapshot held up the event loop at a time.
-    pub(crate) snapshot_step_max: Duration,
-    /// Times that the whole state was read again.
-    pub(crate) scrub_rounds: u64,
-    /// Commands that were refused here because memory was full: they never came to the state, which counts its own.
-    pub(crate) refused_full: u64,
-    /// Commands among those that were refused because only protected keys were left to evict.
-    pub(crate) refused_protected: u64,
-    /// Connections that ended because all clients took too much memory,
-    pub(crate) evicted_clients: u64,
-    /// because one sent too much at once,
-    pub(crate) ended_by_query: u64,
-    /// and because one did not take what it was sent.
-    pub(crate) ended_by_output: u64,
-    /// Syncs of the log that took longer than [`DELAYED_SYNC`].
-    pub(crate) delayed_syncs: u64,
-    /// When it was last logged that somebody speaks HTTP.
-    http_logged: Option<Duration>,
-}
-
-/// Who speaks HTTP is logged once in this time at the most: it may be tried without end.
+/// An HTTP request at the client port is logged at most this often, because a web page can repeat it without end.
 const HTTP_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// Redis counts an `aof_delayed_fsync` when a sync has not finished after this time.
 const DELAYED_SYNC: Duration = Duration::from_secs(2);
 
+/// The events that a node counts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Counter {
+    ConnectionsReceived,
+    ConnectionsRejected,
+    CommandsReceived,
+    /// Commands that this node refused because memory was full. The state counts those that it refuses itself.
+    RefusedOutOfMemory,
+    /// Commands among those that were refused because only protected keys were left to evict.
+    RefusedByProtection,
+    /// Connections that were closed because all clients together used too much memory.
+    EvictedClients,
+    /// Connections that were closed because of `client-query-buffer-limit`.
+    QueryLimitDisconnections,
+    /// Connections that were closed because of `client-output-buffer-limit`.
+    OutputLimitDisconnections,
+    /// Syncs of the log that took longer than [`DELAYED_SYNC`].
+    DelayedSyncs,
+    /// Requests that were answered CLUSTERDOWN, TRYAGAIN or LOADING. CONFIG RESETSTAT keeps this counter and the following ones.
+    Refused,
+    /// Requests that were answered UNKNOWN.
+    UnknownOutcomes,
+    /// Times that the whole state was verified. This must stay the last variant.
+    ScrubRounds,
+}
+
+/// The value of each [`Counter`]. A value only rises, until CONFIG RESETSTAT.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    values: [u64; Counter::ScrubRounds as usize + 1],
+    /// When an HTTP request was last logged.
+    http_logged: Option<Duration>,
+}
+
 impl Counters {
-    pub(crate) const fn new(started: Duration, started_ms: u64) -> Self {
-        Self {
-            started,
-            started_ms,
-            snapshot_step_max: Duration::ZERO,
-            connections_received: 0,
-            connections_rejected: 0,
-            commands_received: 0,
-            refused: 0,
-            unknown: 0,
-            scrub_rounds: 0,
-            refused_full: 0,
-            refused_protected: 0,
-            evicted_clients: 0,
-            ended_by_query: 0,
-            ended_by_output: 0,
-            delayed_syncs: 0,
-            http_logged: None,
-        }
+    pub(crate) const fn get(&self, counter: Counter) -> u64 {
+        self.values[counter as usize]
+    }
+
+    #[inline]
+    pub(crate) const fn add(&mut self, counter: Counter, count: u64) {
+        self.values[counter as usize] += count;
     }
 
     /// CONFIG RESETSTAT.
-    pub(crate) const fn reset(&mut self) {
-        (self.connections_received, self.connections_rejected) = (0, 0);
-        (self.commands_received, self.snapshot_step_max) = (0, Duration::ZERO);
-        (self.refused_full, self.refused_protected, self.evicted_clients) = (0, 0, 0);
-        (self.ended_by_query, self.ended_by_output) = (0, 0);
-        self.delayed_syncs = 0;
+    pub(super) fn reset(&mut self) {
+        self.values[..Counter::Refused as usize].fill(0);
     }
 
     /// Counts a sync of the log if it was slow.
-    pub(crate) fn note_sync(&mut self, took: Duration) {
-        self.delayed_syncs += u64::from(took > DELAYED_SYNC);
+    pub(super) fn note_sync(&mut self, took: Duration) {
+        self.add(Counter::DelayedSyncs, u64::from(took > DELAYED_SYNC));
     }
 
-    pub(crate) const fn command_received(&mut self) {
-        self.commands_received += 1;
+    /// Counts the error of a command that was not admitted, if it tells the client to try again.
+    pub(crate) fn note_rejection(&mut self, error: &ReplyError) {
+        let has_code = |code: &&str| error.text().starts_with(code.as_bytes());
+        let is_temporary = ["CLUSTERDOWN ", "TRYAGAIN ", "LOADING "].iter().any(has_code);
+        self.add(Counter::Refused, u64::from(is_temporary));
     }
 
-    /// A request is answered with an error before it has gone anywhere.
-    pub(crate) fn answered_by(&mut self, error: &ReplyError) {
-        let is_refused = |code: &&str| error.text().starts_with(code.as_bytes());
-        self.refused += u64::from(["CLUSTERDOWN ", "TRYAGAIN ", "LOADING "].iter().any(is_refused));
-    }
-
-    /// A connection ends for it speaks HTTP.
-    pub(crate) fn cut_off_http(&mut self, now: Duration) {
+    /// Logs that a connection was closed because it sent an HTTP request.
+    pub(crate) fn log_http_request(&mut self, now: Duration) {
         if self.http_logged.is_none_or(|last| now >= last + HTTP_LOGGED_EVERY) {
             self.http_logged = Some(now);
             tracing::warn!(
@@ -108,12 +90,12 @@ mod tests {
     /// Only syncs of more than two seconds count, until CONFIG RESETSTAT.
     #[test]
     fn slow_syncs_are_counted() {
-        let mut counters = Counters::new(Duration::ZERO, 0);
+        let mut counters = Counters::default();
         for millis in [0, 2000, 2001, 9000] {
             counters.note_sync(Duration::from_millis(millis));
         }
-        assert_eq!(counters.delayed_syncs, 2);
+        assert_eq!(counters.get(Counter::DelayedSyncs), 2);
         counters.reset();
-        assert_eq!(counters.delayed_syncs, 0);
+        assert_eq!(counters.get(Counter::DelayedSyncs), 0);
     }
 }

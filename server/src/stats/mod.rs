@@ -5,7 +5,7 @@
 
 pub(crate) mod acl_log;
 mod commands;
-pub(crate) mod counters;
+mod counters;
 mod latency;
 mod monitor;
 mod rates;
@@ -23,13 +23,13 @@ use steadfast_core::script::report::ScriptReport;
 use steadfast_core::spec::Flags;
 
 pub(crate) use commands::{CommandFigures, Commands};
+pub(crate) use counters::{Counter, Counters};
 pub(crate) use latency::{Latency, Sample};
 pub(crate) use rates::{Rate, Traffic};
 pub(crate) use saves::Saves;
 pub(crate) use slowlog::Slowlog;
 
 use acl_log::AclLog;
-use counters::Counters;
 use script_log::ScriptLog;
 
 use crate::client::Client;
@@ -40,32 +40,61 @@ use crate::env::Env;
 /// A transaction, as the statistics name it.
 pub(crate) const EXEC: Running = Running { name: "EXEC", flags: Flags::SKIP_SLOWLOG };
 
-/// All statistics of a node. The fields are borrowed separately while entries are applied.
+/// All statistics of a node. The public fields are borrowed separately while entries are applied.
 #[derive(Debug)]
 pub(crate) struct Stats {
     pub(crate) counters: Counters,
     pub(crate) activity: Activity,
     pub(crate) acl_log: AclLog,
+    samples: Samples,
+}
+
+/// The values that [`Stats`] has measured at the start and by sampling.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Samples {
+    /// When the node started, on the monotonic clock.
+    pub(crate) started: Duration,
+    /// When the node started, in Unix milliseconds.
+    pub(crate) started_ms: u64,
+    /// The resident memory of the process at the start.
+    pub(crate) startup_bytes: u64,
+    /// The most memory that the state has used.
+    pub(crate) peak_bytes: u64,
+    /// The recent rates of commands, received bytes and sent bytes.
+    pub(crate) rates: [Rate; 3],
+    /// The longest that one step of a snapshot has blocked the event loop.
+    pub(crate) snapshot_step_max: Duration,
 }
 
 impl Stats {
     pub(crate) fn new(env: &Env) -> Self {
-        let (now, wall_ms) = (env.now(), env.wall_ms());
-        let mut activity = Activity::new(now, wall_ms, &env.config().watching);
-        activity.startup_bytes = env.process().usage().resident_bytes;
-        Self { counters: Counters::new(now, wall_ms), activity, acl_log: AclLog::default() }
+        let (started, started_ms) = (env.now(), env.wall_ms());
+        Self {
+            counters: Counters::default(),
+            activity: Activity::new(started, started_ms, &env.config().watching),
+            acl_log: AclLog::default(),
+            samples: Samples {
+                started,
+                started_ms,
+                startup_bytes: env.process().usage().resident_bytes,
+                peak_bytes: 0,
+                rates: [Rate::new(started); 3],
+                snapshot_step_max: Duration::ZERO,
+            },
+        }
+    }
+
+    pub(crate) const fn samples(&self) -> &Samples {
+        &self.samples
     }
 
     /// Samples the rates, the peak of `used_bytes`, and the slowest sync of the log since the last call.
     pub(crate) fn sample(&mut self, env: &Env, used_bytes: u64, now: Duration) {
-        let Self { counters, activity, .. } = self;
-        let counts = [
-            counters.commands_received,
-            activity.traffic.received.get(),
-            activity.traffic.sent.get(),
-        ];
-        activity.rates.iter_mut().zip(counts).for_each(|(rate, count)| rate.look(count, now));
-        activity.peak_bytes = activity.peak_bytes.max(used_bytes);
+        let Self { counters, activity, samples, .. } = self;
+        let (commands, traffic) = (counters.get(Counter::CommandsReceived), &activity.traffic);
+        let counts = [commands, traffic.received.get(), traffic.sent.get()];
+        samples.rates.iter_mut().zip(counts).for_each(|(rate, count)| rate.look(count, now));
+        samples.peak_bytes = samples.peak_bytes.max(used_bytes);
         let synced = env.process().take_longest_sync();
         counters.note_sync(synced);
         activity.note_event("aof-fsync-always", synced, now);
@@ -75,14 +104,17 @@ impl Stats {
     pub(crate) fn note_snapshot_step(&mut self, began: Duration, now: Duration) -> Duration {
         let took = now.saturating_sub(began);
         self.activity.note_event("snapshot-step", took, now);
-        self.counters.snapshot_step_max = self.counters.snapshot_step_max.max(took);
+        self.samples.snapshot_step_max = self.samples.snapshot_step_max.max(took);
         took
     }
 
     /// CONFIG RESETSTAT.
     pub(crate) fn reset(&mut self, now: Duration) {
-        self.activity.reset(now);
+        self.activity.commands.reset();
+        self.activity.traffic.reset();
         self.counters.reset();
+        self.samples.rates = [Rate::new(now); 3];
+        self.samples.snapshot_step_max = Duration::ZERO;
     }
 }
 
@@ -97,14 +129,8 @@ pub(crate) struct Activity {
     pub(crate) latency: Latency,
     /// What goes over clients' connections.
     pub(crate) traffic: Rc<Traffic>,
-    /// Commands, and bytes in and out, in the last moments.
-    pub(crate) rates: [Rate; 3],
     /// Snapshots.
     pub(crate) saves: Saves,
-    /// The most that the state has taken.
-    pub(crate) peak_bytes: u64,
-    /// What the process had in memory when this node began.
-    pub(crate) startup_bytes: u64,
     /// Connections that MONITOR was said on.
     monitors: Vec<Rc<Client>>,
     /// When the running command began, on the monotonic clock.
@@ -145,10 +171,7 @@ impl Activity {
             slowlog: Slowlog::default(),
             latency: Latency::default(),
             traffic: Rc::default(),
-            rates: [Rate::new(now); 3],
             saves: Saves::default(),
-            peak_bytes: 0,
-            startup_bytes: 0,
             monitors: Vec::new(),
             began: now,
             is_behind: false,
@@ -268,13 +291,6 @@ impl Activity {
             self.commands.refuse(name);
         }
         self.commands.note_error(error);
-    }
-
-    /// CONFIG RESETSTAT.
-    fn reset(&mut self, now: Duration) {
-        self.commands.reset();
-        self.traffic.reset();
-        self.rates = [Rate::new(now); 3];
     }
 }
 

@@ -160,12 +160,12 @@ impl ReplyQueue {
         self.is(State::OVER_OUTPUT_LIMIT)
     }
 
-    /// Runs no further command of the connection until [`Self::unpark`].
+    /// Runs no further command of the connection until its turn begins.
     pub(crate) fn park(&mut self) {
         self.state.insert(State::PARKED);
     }
 
-    pub(crate) fn unpark(&mut self) {
+    pub(super) fn unpark(&mut self) {
         self.state.remove(State::PARKED);
         self.wake();
     }
@@ -286,9 +286,9 @@ impl ReplyQueue {
         if self.kept.is_empty() {
             return false;
         }
-        let slot = self.kept.iter().position(|kept| *kept >= ticket);
-        let is_kept = slot.is_some_and(|slot| self.kept.get(slot) == Some(&ticket));
-        self.kept.drain(..slot.unwrap_or(0) + usize::from(is_kept)); // others before it were given up
+        let at = self.kept.iter().position(|kept| *kept >= ticket);
+        let is_kept = at.is_some_and(|at| self.kept[at] == ticket);
+        self.kept.drain(..at.unwrap_or(0) + usize::from(is_kept)); // others before it were given up
         is_kept
     }
 

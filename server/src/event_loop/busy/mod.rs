@@ -25,6 +25,7 @@ use crate::errors;
 use crate::frontend::Frontend;
 use crate::lifecycle::Lifecycle;
 use crate::replica::sandbox::LuaSurroundings;
+use crate::stats::Counter;
 use crate::stats::acl_log::AclLog;
 
 /// After serving the sockets, the script runs for at least this long, and for this many times as long as serving them took.
@@ -93,9 +94,9 @@ impl Scripts {
         let sockets = self.busy.sockets.as_ref().expect("only serving sockets produces counts");
         sockets.spawn_accepted().into_iter().for_each(|client| front.clients.insert(client));
         let counters = &mut front.stats.counters;
-        counters.connections_received += counts.connections;
-        counters.connections_rejected += counts.rejected_connections;
-        counters.commands_received += counts.commands;
+        counters.add(Counter::ConnectionsReceived, counts.connections);
+        counters.add(Counter::ConnectionsRejected, counts.rejected_connections);
+        counters.add(Counter::CommandsReceived, counts.commands);
         for ((command, code), count) in counts.errors {
             let error = ReplyError::made(code);
             (0..count).for_each(|_| front.stats.activity.refuse(command, &error));

@@ -1,6 +1,6 @@
 //! One connection: bytes in, commands to the event loop, replies out. One task a connection, and one poll function:
 //! run what has arrived, let the other connections of this turn do the same, write what may leave, read more. Nothing is
-//! buffered without end: while output or the line of owed replies is full, or a command stalls the line, input is left in the
+//! buffered without end: while output or the reply queue is full, or a command stalls the connection, input is left in the
 //! socket, unless its client may be unable to read before it has sent everything (`input`).
 //! A connection that waits with nothing unread has no input buffer: all connections of the thread pass one on.
 
@@ -30,7 +30,7 @@ use reader::Reader;
 use super::prefetch::{Lookahead, PutOff, reads_key};
 use super::{EventLoop, SharedEventLoop};
 use crate::client::session::REPLY_BLOCK_BYTES;
-use crate::client::{Client, READ_BYTES, Turn};
+use crate::client::{Client, READ_BYTES};
 use crate::errors;
 use crate::resp::{Decoded, Decoder, Limits, TOO_LARGE, likely_keys};
 use crate::stats::Traffic;
@@ -189,7 +189,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
             if !open && !waits_for_client || self.ended {
                 self.rest();
-                return Poll::Pending; // output that can leave, or a reply that fills the line, wakes this task
+                return Poll::Pending; // output that can leave, or a reply that fills a slot, wakes this task
             }
             let is_idle =
                 !owed && drained && self.reader.as_ref().is_none_or(|reader| reader.is_empty());
@@ -260,7 +260,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         true
     }
 
-    /// Runs the commands that have arrived whole, while the line is open; whether it was not open to the end.
+    /// Runs the complete commands in the input. Returns whether one had to wait because the reply queue takes no more.
     fn run_commands(&mut self) -> bool {
         let client = &self.client;
         let Some(reader) = self.reader.as_mut().filter(|reader| reader.start < reader.filled)
@@ -316,7 +316,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 Decoded::Error(error) => client.close_with(error),
             }
         };
-        client.turn.set(Turn::None);
+        client.end_turn();
         event_loop.budget().set_queue_bytes(event_loop.replica.proposals().memory_bytes());
         if count > 0 && client.account.input() > 0 {
             reader.release();

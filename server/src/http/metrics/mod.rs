@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::NotReady;
 use crate::event_loop::SharedEventLoop;
 use crate::info::{self, NodeView};
+use crate::stats::Counter;
 
 /// Asked by the port: where the answer goes.
 pub struct Question(pub(super) oneshot::Sender<Report>);
@@ -58,10 +59,10 @@ fn report(node: NodeView<'_>) -> Report {
         node: node.replica.node_id(),
         info: info::sections(node, None, &[b"everything"]),
         ready: check_ready(node),
-        started_ms: node.front.stats.counters.started_ms,
+        started_ms: node.front.stats.samples().started_ms,
         applied_index: node.replica.machine().applied_index(),
-        refused: node.front.stats.counters.refused,
-        unknown: node.front.stats.counters.unknown,
+        refused: node.front.stats.counters.get(Counter::Refused),
+        unknown: node.front.stats.counters.get(Counter::UnknownOutcomes),
         waiting: node.replica.proposals().waiting_count(),
         waiting_bytes: node.replica.proposals().waiting_bytes(),
         underway: node.replica.proposals().parcels_inflight(),

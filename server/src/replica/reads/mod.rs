@@ -23,6 +23,7 @@ use crate::client::{Client, ReplyTo};
 use crate::env::Env;
 use crate::errors;
 use crate::frontend::Frontend;
+use crate::stats::Counter;
 
 /// The reads that the cluster holds up.
 pub(super) struct Reads {
@@ -71,7 +72,7 @@ impl Reads {
 fn refuse(front: &mut Frontend, to: &ReplyTo, refusal: &Reply<'_>) {
     if to.client.replies.borrow_mut().is_waiting_read(to.ticket) {
         coverage::reached(Mark::ReadGivenUp);
-        front.stats.counters.refused += 1;
+        front.stats.counters.add(Counter::Refused, 1);
         to.send(&front.clients, refusal);
     }
 }
