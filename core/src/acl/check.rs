@@ -116,7 +116,6 @@ impl<'a> Asked<'a> {
         let mut at = 2;
         while let Some(word) = self.argv.get(at) {
             let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
-
             if is("GET") {
                 return Some(Denied::SortGet);
             }

@@ -127,11 +127,6 @@ impl StateMachine {
         &self.state().users
     }
 
-    /// The texts of all libraries of functions, in order of their names.
-    pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
-        self.state.libraries()
-    }
-
     /// How much a client is subscribed to.
     pub fn subscriptions_of(&self, who: Subscriber) -> Counts {
         self.state.subscriptions.counts_of(who)

@@ -54,8 +54,8 @@ impl Deferred {
 }
 
 impl StateMachine {
-    /// Runs it; none if it is nothing of that kind.
-    pub(super) fn own_call(
+    /// Runs a command that only gateways send. Returns `None` if `argv` is not such a command.
+    pub(super) fn internal_command(
         &mut self,
         source: Source,
         db: usize,

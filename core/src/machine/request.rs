@@ -215,8 +215,9 @@ impl StateMachine {
             Ok(spec) => spec,
             Err(error) => {
                 let attempt = origin.attempt();
-                let own = self.own_call(origin.source, db, attempt, argv, surroundings, sink)?;
-                return Ok(Blocking::Done(own.unwrap_or(Reply::Error(error))));
+                let reply =
+                    self.internal_command(origin.source, db, attempt, argv, surroundings, sink)?;
+                return Ok(Blocking::Done(reply.unwrap_or(Reply::Error(error))));
             }
         };
         let is_read = is_logged_read(&self.state, spec, argv);

@@ -19,12 +19,11 @@ use crate::keyspace::tombstones::Deletions;
 use crate::rdb::{self, DeferredValue};
 use crate::script::functions::Library;
 use crate::script::sha1_hex;
-use crate::state::{Replicated, State};
-use crate::txn::Handler;
-
 use crate::state::gateways::{Dropped, Gateway, GatewayState};
 use crate::state::pubsub::{Kind, Subscriber};
 use crate::state::waiters::{Source, Waiter};
+use crate::state::{Replicated, State};
+use crate::txn::Handler;
 use crate::types::collection::Layout;
 use crate::types::value::{Item, Record, TtlClass, TypeName, Value, tag};
 
@@ -233,7 +232,6 @@ impl Restoring {
                 if is_kept && digest != items.state.digest() && !is_incomplete() {
                     return Err(SnapshotError::Damaged("the state does not match its digest"));
                 }
-
                 self.place = Place::End;
             }
             kind => small_section(items.state, kind, &mut body)?,
@@ -292,7 +290,6 @@ fn machine_section(state: &mut Replicated, body: &mut Body<'_>) -> Result<(), Sn
     state.applied = body.u64()?;
     let (time, seed) = (UnixMillis(body.u64()?), body.u64()?);
     state.stamp = Stamp { time, seed, wall_offset: WallOffset(body.u64()? as i64) };
-
     state.cluster_id = body.number(16)?;
     let revision = body.u64()?;
     state.revision = if is_planted(Canary::SnapshotLacksTokens) { 0 } else { revision };
@@ -309,7 +306,6 @@ fn settings_section(state: &mut Replicated, body: &Body<'_>) -> Result<(), Snaps
     if !state.settings.read(body.0) {
         return Err(SnapshotError::Damaged("a setting of unknown number"));
     }
-
     Ok(())
 }
 
@@ -339,7 +335,6 @@ fn deletions_section(state: &mut Replicated, body: &mut Body<'_>) -> Result<(), 
 fn gateway_section(state: &mut Replicated, body: &mut Body<'_>) -> Result<(), SnapshotError> {
     let node = body.u64()?;
     let (incarnation, passed) = (body.u64()?, body.u64()?);
-
     let (flags, room_bytes) = (body.number(1)?, body.u64()?);
     let away_since = if flags & 2 == 0 { None } else { Some(UnixMillis(body.u64()?)) };
     let length = body.number(4)? as usize;

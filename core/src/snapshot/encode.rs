@@ -9,14 +9,13 @@ use super::{CHUNK_BYTES, MAGIC, VERSION};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::coverage::{self, Mark};
 use crate::base::key_hash::SLOTS;
+use crate::base::stamp::NEVER;
 use crate::base::xxh3::xxh3_64;
 use crate::keyspace::Database;
 use crate::keyspace::cow::{Frozen, Written};
-use crate::state::{Replicated, State};
-
-use crate::base::stamp::NEVER;
 use crate::state::pubsub::Piece;
 use crate::state::scrub::Decay;
+use crate::state::{Replicated, State};
 use crate::types::digest::deletion_term;
 use crate::types::value::{Content, Item, ItemRef, TtlClass};
 use crate::types::value_reader::{Reached, read_piece};

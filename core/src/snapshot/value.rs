@@ -5,7 +5,6 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::SnapshotError;
-
 use crate::base::stamp::Now;
 use crate::rdb::{self, DeferredValue};
 use crate::types::collection::{Encoding, Layout};

@@ -7,7 +7,6 @@ use super::notify::Class;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::coverage::{self, Mark};
 use crate::keyspace::{Database, Place};
-
 use crate::types::HashForm;
 use crate::types::value::{Item, Value};
 

@@ -54,7 +54,6 @@ pub(crate) enum InvalidValue {
 struct Setting {
     name: &'static str,
     default: u64,
-
     parse: fn(&[u8]) -> Result<u64, InvalidValue>,
     show: fn(u64) -> String,
 }

@@ -49,7 +49,6 @@ fn temporary_bytes_of(spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> usize {
         && argv.len() * ARGUMENT_BYTES <= SMALL_BYTES_MAX
     {
         // A value goes straight from the request into the state.
-
         return argv.len() * ARGUMENT_BYTES + longest(&mut spec.keys.of(argv));
     }
     temporary_bytes(argv)

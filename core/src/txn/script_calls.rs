@@ -83,7 +83,6 @@ impl Txn<'_> {
 
     fn call_server_command(
         &mut self,
-
         spec: &CommandSpec<ReadHandler>,
         argv: &[&[u8]],
     ) -> Result<Reply<'static>> {

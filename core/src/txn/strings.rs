@@ -4,7 +4,6 @@ use super::{Expiry, Txn};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::error::{ReplyError, Result};
 use crate::base::stamp::{NEVER, UnixMillis};
-
 use crate::types::value::{TtlClass, Value};
 
 /// Bytes that setting a key takes beside its name and value: its place, and its undo record.

@@ -13,7 +13,7 @@ use crate::spec::{CommandSpec, local_commands};
 use crate::state::settings::unknown;
 use crate::txn::{Handler, Txn};
 
-/// The name under which a gateway says in a CONFIG SET where clients find it from now on; the state machine takes it (`own_calls`).
+/// The CONFIG SET parameter with which a gateway announces its client address. `machine/internal_commands.rs` applies it.
 pub(crate) const ANNOUNCED: &[u8] = b"announced";
 
 /// The name under which it says how many bytes of data its node can hold.

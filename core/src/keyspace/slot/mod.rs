@@ -560,7 +560,6 @@ mod tests {
 
     use super::*;
     use crate::base::rng::Rng;
-
     use crate::base::stamp::NEVER;
     use crate::types::value::{TtlClass, tag};
     use crate::types::{Hash, List, Zset};

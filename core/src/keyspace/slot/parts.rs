@@ -11,7 +11,6 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::{Held, UNREADABLE};
-
 use crate::base::stamp::NEVER;
 use crate::types::value::{Inline, Record, TtlClass};
 use crate::types::{length_and_rest, put_length};
@@ -48,7 +47,6 @@ pub(super) struct Parts<'a> {
 pub(super) struct Layout {
     head: (u8, usize),
     key_bytes: usize,
-
     size: usize,
 }
 

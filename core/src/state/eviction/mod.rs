@@ -20,10 +20,9 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::rng::Rng;
+use crate::base::stamp::NEVER;
 use crate::keyspace::Place;
 use crate::keyspace::locks::{self, LockLike};
-
-use crate::base::stamp::NEVER;
 use crate::types::value::KEY_OVERHEAD_BYTES;
 
 /// Under a policy that evicts, commands are let in while it makes room: so much above the limit, as a part of it, and within these bytes.

@@ -8,7 +8,6 @@ use core::cmp::Reverse;
 
 use super::{LockLike, Order, Protection, Victim};
 use crate::base::rng::Rng;
-
 use crate::keyspace::Place;
 use crate::state::State;
 
