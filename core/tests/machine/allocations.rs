@@ -258,11 +258,22 @@ fn check_all_commands(cases: u32, rng: TestRng) {
         failures.extend(result.err().map(|failure| failure.to_string()));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    let Bench { refused, large, .. } = bench.into_inner();
-    assert!(
-        refused > 0 && large > 100,
-        "the commands are too small: {refused} refused, {large} large"
-    );
+    let large = bench.into_inner().large;
+    assert!(large > 100, "the commands are too small: only {large} were large");
+}
+
+/// Few drawn commands exceed the budget, so these make sure that a refusal is measured too.
+#[test]
+fn refused_commands_allocate_what_they_were_charged() {
+    let mut bench = Bench::new();
+    bench.reset(&words("none"));
+    let restore = [words("RESTORE new 0"), vec![compressed_string(200_000)]].concat();
+    for command in [restore, words("SETRANGE new 100000000 x")] {
+        for in_transaction in [false, true] {
+            bench.check(&command, in_transaction).expect("it stays within its charge");
+        }
+    }
+    assert_eq!(bench.refused, 4);
 }
 
 /// Ten fixed calls of each command.
