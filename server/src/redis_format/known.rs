@@ -152,7 +152,7 @@ impl KnownFiles {
     pub(crate) fn read(dir: &Path, handle: Option<File>) -> Self {
         let path = dir.join(LIST);
         let text = fs::read_to_string(&path).unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
+            if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
                 tracing::warn!(
                     "cannot read {}: {error}. The node treats all RDB files as unknown",
                     path.display()
