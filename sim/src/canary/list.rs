@@ -210,7 +210,7 @@ pub const ALL: &[Entry] = &[
         "slow-leader-stays",
         Planted::Inside(Canary::SlowLeaderStays),
         "a leader whose disk stays slow keeps its leadership",
-        &["progress", "service"],
+        &["quiet"],
     )
     .found_in("slow-leader", 20),
     Entry::new(

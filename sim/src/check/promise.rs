@@ -105,7 +105,7 @@ impl Promises {
     /// Who led, with times, for `quiet.rs`.
     pub fn led(&self) -> Vec<Lead> {
         let leads = self.leads.iter().zip(&self.leads_since);
-        leads.map(|((term, _), at)| Lead { at: *at, term: *term }).collect()
+        leads.map(|(&(term, node), &at)| Lead { at, term, node }).collect()
     }
 
     /// How many messages of this type were sent so far.

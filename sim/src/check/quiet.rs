@@ -1,11 +1,12 @@
-//! Peace. Where nothing breaks there is one leader, and every request is answered. A follower that comes and goes is no reason to elect
-//! anybody, nor are slow disks. And whatever broke before, once all is healed few elections are enough for a leader that stays.
+//! Checks that the leader changes only for a reason. Without faults there is one leader, and every request is answered. A follower that
+//! comes and goes causes no election, and a slow disk only does if it is the leader's and stays slow. After the healing, a few elections
+//! must be enough.
 
 use std::time::Duration;
 
 use crate::base::Violation;
 use crate::history::{CUT_OFF, Operation, Outcome};
-use crate::plan::{Fault, Plan, Planned, Target, Trouble};
+use crate::plan::{Fault, Plan, Planned, Target, Trouble, When};
 
 /// Elections after the healing, at the most, besides those that end a leader's membership.
 const ELECTIONS_HEALED_MAX: usize = 3;
@@ -17,6 +18,10 @@ const FORMED: Duration = Duration::from_secs(2);
 const PATIENT_MS: u64 = 5000;
 /// A disk that is slow for less than this in all never lags long enough for a leadership transfer.
 const TRANSFER_LAG_MS_MIN: u64 = 3000;
+/// A leader must have transferred its leadership this long after its disk became the only fault.
+const TRANSFERRED_WITHIN_MS: u64 = 7000;
+/// A sync that takes this much longer certainly lags: it is about two election timeouts.
+const LAGGING_SYNC_MS: u64 = 1500;
 /// Part of the error for a command whose entry a snapshot install has skipped.
 const REPLY_LOST: &str = "its reply was lost when this node caught up by a snapshot";
 
@@ -27,6 +32,8 @@ pub struct Lead {
     pub at: Duration,
     /// Its term.
     pub term: u64,
+    /// Its node id.
+    pub node: u64,
 }
 
 /// Where a snapshot is due after so many bytes of log, a leader keeps more than a follower with a slow disk can be behind.
@@ -45,6 +52,9 @@ pub fn check(
     let mut found = Vec::new();
     if leads.len() > 1 && plan.faults.iter().all(|planned| spares_leaders(plan, planned)) {
         found.push(format!("nothing happened to a leader, and yet {} led: {leads:?}", leads.len()));
+    }
+    if let Some(lead) = leads.last().filter(|lead| must_have_transferred(plan, lead)) {
+        found.push(format!("n{} still leads, although its disk stays slow", lead.node));
     }
     let healed = Duration::from_millis(plan.head.heal_ms);
     let later: Vec<&Lead> = leads.iter().filter(|lead| lead.at > healed).collect();
@@ -82,6 +92,24 @@ pub fn check(
         ));
     }
     found.into_iter().map(|text| Violation::new("quiet", text)).collect()
+}
+
+/// Whether this leader's slow disk was the only fault during the last seconds before the healing, while the clients still wrote.
+fn must_have_transferred(plan: &Plan, lead: &Lead) -> bool {
+    let Some(since) = plan.head.heal_ms.checked_sub(TRANSFERRED_WITHIN_MS) else { return false };
+    let span = |planned: &Planned| match planned.when {
+        When::At(at) => Some((at, at + planned.lasts_ms)),
+        _ => None,
+    };
+    let is_over = |planned: &&Planned| span(planned).is_some_and(|(_, end)| end <= since);
+    let remaining: Vec<&Planned> = plan.faults.iter().filter(|it| !is_over(it)).collect();
+    let [planned] = remaining[..] else { return false };
+    let is_own_disk = matches!(planned.fault, Fault::SlowDisk { node, ms } if node == Target::Node(lead.node) && ms >= LAGGING_SYNC_MS);
+    is_own_disk
+        && span(planned).is_some_and(|(start, end)| start <= since && end >= plan.head.heal_ms)
+        && lead.at <= Duration::from_millis(since)
+        && plan.nodes() > 2
+        && plan.head.steps.is_empty() // a minimized plan may have no writes left
 }
 
 /// For how long a leader's disk can be slow at most: the durations of the faults, and of the syncs that outlast them.
@@ -127,7 +155,7 @@ fn is_disturbed(operation: &Operation) -> bool {
 mod tests {
     use super::*;
     use crate::history::{ConnectionId, Request};
-    use crate::plan::{Ways, When, Whom};
+    use crate::plan::{Ways, Whom};
     use crate::scenario;
 
     fn plan() -> Plan {
@@ -135,7 +163,8 @@ mod tests {
     }
 
     fn leads(ms: &[u64]) -> Vec<Lead> {
-        let lead = |(term, at): (u64, &u64)| Lead { at: Duration::from_millis(*at), term };
+        let lead =
+            |(term, at): (u64, &u64)| Lead { at: Duration::from_millis(*at), term, node: term };
         (1..).zip(ms).map(lead).collect()
     }
 
@@ -167,6 +196,22 @@ mod tests {
         assert!(!is_excused(&[Target::Follower], 9000));
         let all: Vec<_> = (1..=plan().head.clocks.len() as u64).map(Target::Node).collect();
         assert!(!is_excused(&all, 9000));
+    }
+
+    /// A leader must not keep its role with a disk that stays slow. Another node may, and so may a leader whose disk recovers.
+    #[test]
+    fn a_leader_with_a_slow_disk_must_go() {
+        let finds = |node, lasts_ms, ms: &[u64]| {
+            let (mut plan, fault) =
+                (plan(), Fault::SlowDisk { node: Target::Node(node), ms: 2000 });
+            plan.head.heal_ms = 12_000;
+            plan.faults = vec![Planned { number: 1, when: When::At(3000), lasts_ms, fault }];
+            !check(&plan, &leads(ms), 0, &[], 0).is_empty()
+        };
+        assert!(finds(1, 60_000, &[700]));
+        assert!(
+            !finds(1, 60_000, &[700, 8000]) && !finds(2, 60_000, &[700]) && !finds(1, 3000, &[700])
+        );
     }
 
     /// After the healing a few elections are enough, and their terms are near each other.

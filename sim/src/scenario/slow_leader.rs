@@ -15,10 +15,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     sketch.add(When::At(1500), 4000, Fault::Cut { node, ways: Ways::Both, from, held: false });
     let lasts = sketch.draws.between(2000, 2500);
     sketch.add(When::At(1700), lasts, Fault::Pause { node: Target::Leader });
-    // A follower that falls behind then needs entries or a snapshot from the leader's disk.
-    let lasts = sketch.draws.between(1500, 2500);
-    sketch.add(When::At(6000), lasts, Fault::Kill { node: Target::Follower });
-    let ms = sketch.draws.between(800, 2000);
-    sketch.add(When::At(7000), 60_000, Fault::SlowDisk { node: Target::Node(slow), ms });
+    let ms = sketch.draws.between(1500, 2500);
+    sketch.add(When::At(6000), 60_000, Fault::SlowDisk { node: Target::Node(slow), ms });
     sketch.plan()
 }
