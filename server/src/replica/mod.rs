@@ -4,9 +4,9 @@
 //! driver (`raft.rs`). Every node answers its own clients from its own apply (`apply.rs`). A read waits until the state has reached a read
 //! index (`reads/`). A blocking command waits in the replicated state, and `blocked.rs` remembers who gets its reply.
 //!
-//! [`Replica`] never runs a client's command by itself. Its methods return, or mark as ready, whatever the event loop has to do next.
+//! `Replica` never runs a client's command by itself. Its methods return, or mark as ready, whatever the event loop has to do next.
 //!
-//! The background jobs build on the replica and have their own state: [`Evictor`], [`RdbSaves`], [`Scrubber`], [`Startup`] and [`Waits`].
+//! The background jobs build on the replica and have their own state: `Evictor`, `RdbSaves`, `Scrubber`, `Startup` and `Waits`.
 //! The event loop owns and calls them; the replica does not know them.
 
 mod apply;
