@@ -11,11 +11,11 @@ use crate::three_nodes::Cluster;
 /// The generator polynomial of CRC-32. Flipping these bits anywhere in a record leaves its checksum valid.
 const CRC_POLYNOMIAL: [u8; 5] = [0x41, 0x06, 0x71, 0xDB, 0x01];
 
-/// Corrupts the value `right` in the log of a stopped node.
+/// Corrupts the last value `right` in the log of a stopped node.
 fn alter_log(dir: &Path) {
     let path = dir.join("log-0000000000000001");
     let log = fs::read(&path).expect("the node has a log");
-    let at = log.windows(5).position(|bytes| bytes == b"right").expect("the log holds the value");
+    let at = log.windows(5).rposition(|bytes| bytes == b"right").expect("the log holds the value");
     let wrong: Vec<u8> =
         b"right".iter().zip(CRC_POLYNOMIAL).map(|(byte, flip)| byte ^ flip).collect();
     let file = fs::OpenOptions::new().write(true).open(&path).expect("the log is writable");
@@ -26,6 +26,30 @@ fn await_info(node: &Node, field: &str, expected: &str) {
     wait_for(field, || (node.info(field)? == expected).then_some(()));
 }
 
+/// Writes `right` to `key` on all nodes and kills the last two, before the first node has compared a state that includes the write.
+///
+/// A node that has seen a majority confirm the value would win at once, without a dispute. Checkpoints also depend on the time of day,
+/// so a test cannot rule one out. If one occurred, the write is repeated.
+fn write_unconfirmed_value(cluster: &mut Cluster) {
+    let index = |node: &Node, field| -> u64 {
+        node.info(field).and_then(|text| text.parse().ok()).expect("INFO has the index")
+    };
+    wait_for("a write without a checkpoint after it", || {
+        let before = index(&cluster.nodes[0], "raft_applied_index");
+        assert_eq!(said(&mut cluster.nodes[0].client(), "SET key right"), "OK");
+        cluster.assert_equal();
+        cluster.nodes[1..].iter_mut().for_each(Node::kill);
+        for peer in ["raft_member_2", "raft_member_3"] {
+            wait_for(peer, || cluster.nodes[0].info(peer)?.contains("link=down").then_some(()));
+        }
+        if index(&cluster.nodes[0], "raft_checked_index") <= before {
+            return Some(());
+        }
+        cluster.nodes[1..].iter_mut().for_each(Node::restart);
+        None
+    });
+}
+
 fn is_closed(client: &mut Client) -> bool {
     client.receive().is_err_and(|error| error.kind() == std::io::ErrorKind::UnexpectedEof)
 }
@@ -34,7 +58,6 @@ fn is_closed(client: &mut Client) -> bool {
 #[test]
 fn nodes_that_differ_stop_serving_and_heal() {
     let mut cluster = Cluster::start(&["--request-timeout", "60000"]);
-    assert_eq!(said(&mut cluster.nodes[0].client(), "SET key right"), "OK");
     cluster.assert_equal();
     let metrics_port = free_port();
     cluster.nodes[0].kill();
@@ -45,11 +68,11 @@ fn nodes_that_differ_stop_serving_and_heal() {
     assert_eq!(said(&mut subscriber, "SUBSCRIBE news"), "[subscribe news 1]");
     said(&mut caching, "HELLO 3");
     assert_eq!(said(&mut caching, "CLIENT TRACKING on"), "OK");
-    assert_eq!(said(&mut watcher, "WATCH key"), "OK");
+    assert_eq!(said(&mut watcher, "WATCH other"), "OK");
     blocked.send(&["BLPOP", "queue", "0"]).expect("the connection holds");
     await_info(&cluster.nodes[0], "blocked_clients", "1");
 
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    write_unconfirmed_value(&mut cluster);
     alter_log(cluster.dirs[1].path());
     cluster.nodes[1].restart();
     let refusal = wait_for("a write is refused", || {
